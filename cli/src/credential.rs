@@ -10,6 +10,8 @@ use seams::Seams;
 use crate::flags::Declaration;
 use crate::tls_flags::{self, ClientTlsFlags, TlsDir};
 
+const LOCAL_MASTER: &str = "127.0.0.1:5050";
+
 /// The same for every command that speaks to masters. The secret is in a file: command lines are seen by all.
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct CredentialFlag {
@@ -46,7 +48,7 @@ impl CredentialFlag {
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct MasterFlags {
     /// Master addresses, preferably all: host:port[,host:port…], zk://host:port/path or file:///path
-    #[arg(long, setting = "MASTERS", default_value = "127.0.0.1:5050", global = true)]
+    #[arg(long, setting = "MASTERS", default_value = LOCAL_MASTER, global = true)]
     master: MasterList,
 
     #[command(flatten)]
@@ -54,6 +56,11 @@ pub(crate) struct MasterFlags {
 }
 
 impl MasterFlags {
+    /// Empty if nothing has set `--master`.
+    pub(crate) fn chosen_addresses(&self) -> Vec<String> {
+        Vec::from_iter(self.master.addresses().iter().filter(|it| *it != LOCAL_MASTER).cloned())
+    }
+
     /// For commands that speak to the Raft port as well.
     pub(crate) fn tls_dir(&self) -> &TlsDir {
         &self.credential.tls.folder

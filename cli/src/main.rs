@@ -63,6 +63,8 @@ enum Command {
     Init(commands::setup::init::Args),
     /// Add this machine to a cluster, or get the identity of an operator or a framework
     Join(commands::setup::join::Args),
+    /// Take this machine out of its cluster: drain its agent, remove its master, and stop both
+    Leave(commands::setup::leave::Args),
     /// Run one master replica
     Master(Box<commands::master::Args>),
     /// Run one agent
@@ -193,6 +195,7 @@ fn main() -> ExitCode {
         Command::Autopilot(args) => commands::autopilot::main(args),
         Command::Init(args) => commands::setup::init::main(args),
         Command::Join(args) => commands::setup::join::main(args),
+        Command::Leave(args) => commands::setup::leave::main(args),
         Command::Tokens(args) => commands::tokens::main(args),
         Command::Identities(args) => commands::identities::main(args),
         Command::Certs(args) => commands::certs::main(args),

@@ -55,3 +55,13 @@ finish_task() {
   eventually 'cat task.log; test -e finished'
   test $(wc -l <began) = 1
 }
+
+# agent_id N
+agent_id() { mesoraft api /slaves | python3 -c 'import json, sys
+print(*(it["id"] for it in json.load(sys.stdin)["slaves"] if it["active"] and f"@{sys.argv[1]}:" in it["pid"]))' $NET.$1 | grep .; }
+# identity_id N ROLE
+identity_id() { grep -m 1 -oP '(?<="id": ")\w+' $(identity $1 $2)/identity.json; }
+# readdress N SERVICE M: edits the settings for the address of machine M.
+readdress() { sed -i "s/^MESOS_IP=.*/MESOS_IP=$NET.$3/" $1/etc/mesoraft/$2; }
+# clone N M: copies machine N as an image would, with its address in the settings.
+clone() { cp -a $1 $2; rm -f $2/run/*; sed -i "s|$PWD/$1/|$PWD/$2/|g" $(find $2/etc/mesoraft -maxdepth 1 -type f); }

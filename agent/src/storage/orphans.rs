@@ -11,6 +11,12 @@ use crate::store::layout::SET_ASIDE;
 use crate::store::record::{self, AgentRecord, IdentityRecord};
 use crate::store::{Files, Layout, LocalFiles};
 
+/// The id under which the agent of this work directory has last registered.
+pub fn agent_id(work_dir: &Path) -> io::Result<Option<String>> {
+    let agent: AgentRecord = read(&Layout::new(work_dir.to_owned()).agent())?;
+    Ok(agent.info.and_then(|it| it.id).map(|it| it.value))
+}
+
 /// The persistent volumes that the agent no longer offers, named `ROLE/ID`, on all disks that it has had.
 pub fn orphaned_volumes(work_dir: &Path) -> io::Result<Vec<Item>> {
     let layout = layout_of(work_dir)?;

@@ -5,7 +5,7 @@ pub(super) mod isolation;
 mod output;
 mod tasks;
 
-use std::net::Ipv4Addr;
+use std::net::{Ipv4Addr, SocketAddrV4};
 use std::path::PathBuf;
 use std::process::ExitCode;
 
@@ -13,6 +13,7 @@ use agent::{Agent, AgentConfig, CredentialsHandle, DefaultHostname, Reconfigurat
 use anyhow::Context;
 use client::MasterList;
 use credentials::{Credential, Credentials};
+use enrollment::Role;
 use proto::v1::ContainerInfo;
 use seams::Seams;
 use tokio::signal::unix::{SignalKind, signal};
@@ -23,7 +24,8 @@ use crate::duration::MesosDuration;
 use crate::flags::Declaration;
 use crate::hangup::Hangups;
 use crate::host_flags::{HostFlags, look_up_hostname};
-use crate::identity::{IdentityDir, renewal};
+use crate::identity::IdentityDir;
+use crate::identity::owner::DataDir;
 use crate::logging::LogFlags;
 use crate::patient_network;
 use crate::shutdown::StopSignals;
@@ -225,15 +227,11 @@ struct HistoryFlags {
 /// On SIGUSR1 it unregisters and kills them, as an Apache Mesos agent does.
 pub(crate) fn main(args: Args, notes: &[String], warnings: Vec<String>) -> anyhow::Result<ExitCode> {
     super::run_member(&args.log.clone(), notes, || {
-        let identity = args
-            .tls
-            .folder()
-            .identity()
-            .map(|it| it.with_masters(args.master.addresses().to_vec()));
-        let is_gone = identity
-            .as_ref()
-            .filter(|it| it.has_identity())
-            .is_some_and(refresh_finds_it_gone);
+        let identity = args.identity();
+        let is_gone = match identity.as_ref().filter(|it| it.has_identity()) {
+            Some(identity) => super::run_to_end(async { Ok(identity.prepare_start().await) })?,
+            None => false,
+        };
         let seams = args.seams()?;
         let files = ReloadedFiles {
             own: args.credential.clone(),
@@ -252,15 +250,6 @@ pub(crate) fn main(args: Args, notes: &[String], warnings: Vec<String>) -> anyho
                 .map(|code| if is_gone { crate::BAD_USAGE.into() } else { code })
         })
     })
-}
-
-/// Renews expired certificates before they are loaded, and restores an identity that the masters have lost in a restore.
-/// Without a leader, the background renewal does that.
-fn refresh_finds_it_gone(identity: &IdentityDir) -> bool {
-    let refreshed = super::run_to_end(identity.refresh(None, renewal::BRIEF_TIMEOUT));
-    refreshed
-        .inspect_err(|error| tracing::warn!("cannot refresh the identity: {error:#}"))
-        .is_err_and(|error| renewal::is_gone(&error))
 }
 
 /// The files that SIGHUP reloads.
@@ -332,6 +321,21 @@ fn container_info(text: &str) -> Result<ContainerInfo, String> {
 }
 
 impl Args {
+    /// `None` for a cleanup, which needs no masters.
+    fn identity(&self) -> Option<IdentityDir> {
+        let directory = self.tls.folder().identity().filter(|_| self.recover != "cleanup")?;
+        let location = SocketAddrV4::new(
+            self.advertise_ip.unwrap_or(self.ip),
+            self.advertise_port.unwrap_or(self.port),
+        );
+        let data = DataDir::new(self.work_dir.clone(), &Role::Agent);
+        Some(
+            directory
+                .with_masters(self.master.addresses().to_vec())
+                .of_service(location, data),
+        )
+    }
+
     fn seams(&self) -> anyhow::Result<Seams> {
         let mut settings = self.tls.settings(self.master.asks_for_tls())?;
         if let Some(settings) = &mut settings {

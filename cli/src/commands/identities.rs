@@ -89,7 +89,8 @@ pub(crate) fn main(Args { masters, action }: Args) -> Result<ExitCode> {
             Action::Revoke(flags) => flags.run(masters).await,
             Action::Rotate { force } => rotate(&masters.operator().await?, force).await,
             Action::Renew { follow } => {
-                renew(&masters.tls_dir().identity().context("--tls_dir is needed")?, follow).await
+                let directory = masters.tls_dir().identity().context("--tls_dir is needed")?;
+                renew(&directory.with_masters(masters.chosen_addresses()), follow).await
             }
             Action::Adopt(flags) => flags.run(masters).await,
         }

@@ -10,13 +10,14 @@ mod repair;
 mod store;
 
 use std::collections::BTreeMap;
-use std::net::Ipv4Addr;
+use std::net::{Ipv4Addr, SocketAddrV4};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::sync::Arc;
 
 use anyhow::{Context, bail};
 use clap::builder::BoolishValueParser;
+use enrollment::Role;
 use master_server::{InitialState, InitialStateError, LogControl, Master, MasterConfig, RemovalRate};
 use replicated_log::Repair;
 use seams::{Peek, Seams};
@@ -36,6 +37,7 @@ use crate::flags::Declaration;
 use crate::hangup::Hangups;
 use crate::host_flags::{HostFlags, look_up_hostname};
 use crate::identity::issuer::read_keys;
+use crate::identity::owner::DataDir;
 use crate::logging::LogFlags;
 use crate::shutdown::StopSignals;
 use crate::{output, patient_network, process, removal, size};
@@ -358,7 +360,12 @@ impl Args {
             .unwrap_or_default();
         self.encryption.start_renewal(
             &config.secrets_keys,
-            format!("{address}:{}", self.advertise_port.unwrap_or(self.port)),
+            SocketAddrV4::new(address, self.advertise_port.unwrap_or(self.port)),
+            DataDir::new(self.work_dir.clone(), &Role::Master).with_settings(
+                &self.cluster,
+                self.learner,
+                self.raft.spare,
+            ),
         )?;
         config.store = self.store.into_settings(&self.detection, &self.encryption)?;
         let role = if self.raft.spare { "--spare" } else { "--learner" };
@@ -383,7 +390,7 @@ impl Args {
         config.initial_cluster = parse_members(&self.initial_cluster)?;
         config.initial_state = read_initial_state(self.initial_state.as_deref(), &self.work_dir)?;
         config.raft_advertise = self.raft_advertise;
-        config.join = self.join;
+        config.join = self.encryption.with_known_voters(self.join);
         config.acls = self.access.acls()?;
         config.audit_log = self.access.audit_log()?;
         config.external_log_file = self.external_log_file;

@@ -7,11 +7,11 @@ use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use client::Operator;
-use enrollment::{Call, Join, JoinToken, Role, SECOND, Token};
+use enrollment::{Call, JoinToken, Role, SECOND, Token};
 
 use crate::credential::MasterFlags;
 use crate::duration::MesosDuration;
-use crate::identity::joining::Session;
+use crate::identity::joining::{Contacts, Session, deadline_after};
 use crate::identity::{IdentityDir, now};
 use crate::output::{Form, columns, from_now, say, say_json};
 
@@ -51,9 +51,11 @@ enum Kind {
     Master,
     /// A person or program that may do everything
     Operator,
+    /// A person or program that reads the cluster's state, but no sandboxes
+    Viewer,
     /// A scheduler that may use --roles and --users
     Framework,
-    /// A program that reads the masters' metrics
+    /// A program that reads the masters' metrics and the list of agents
     Monitor,
 }
 
@@ -61,8 +63,8 @@ enum Kind {
 struct Create {
     /// What the token yields
     role: Kind,
-    /// Principal of an operator, framework or monitor
-    #[arg(required_if_eq_any = [("role", "operator"), ("role", "framework"), ("role", "monitor")])]
+    /// Principal of an operator, viewer, framework or monitor
+    #[arg(required_if_eq_any = [("role", "operator"), ("role", "viewer"), ("role", "framework"), ("role", "monitor")])]
     name: Option<String>,
     /// Time until it expires [default: 24hrs, or 2hrs for a master]
     #[arg(long = "ttl", value_name = "DURATION")]
@@ -121,6 +123,7 @@ impl Create {
             Kind::Agent => Role::Agent,
             Kind::Master => Role::Master,
             Kind::Operator => Role::Operator,
+            Kind::Viewer => Role::Viewer,
             Kind::Monitor => Role::Monitor,
             Kind::Framework => Role::Framework {
                 roles: list(self.roles, "*"),
@@ -135,9 +138,12 @@ impl Create {
         let token = create(masters, token).await?;
         match self.dir {
             Some(dir) => {
-                Session::open(token, JOIN_TIMEOUT)
-                    .await?
-                    .enroll_into(&IdentityDir::new(dir), Join::default())
+                // The masters may be reachable only on the path that this command has taken.
+                let (role, mut contacts) = (token.role.clone(), Contacts::default());
+                contacts.known = masters.finder().known();
+                let session = Session::open(token, &contacts, deadline_after(JOIN_TIMEOUT)?).await?;
+                session
+                    .enroll_into(&role, &IdentityDir::new(dir), session.request())
                     .await?
             }
             None => say(&token.to_text()),

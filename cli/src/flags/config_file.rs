@@ -90,6 +90,7 @@ pub(crate) fn refresh(arguments: &[OsString], environment: &BTreeMap<String, Str
     let Some(directory) = directory.filter(IdentityDir::has_identity) else {
         return;
     };
+    let directory = directory.with_masters(given_masters(arguments, environment));
     let needs_certificate = RAFT_COMMANDS.iter().any(|command| arguments[0] == *command);
     if let Err(error) = crate::commands::run_to_end(directory.refresh_for_command(needs_certificate)) {
         crate::output::complain(&format!(
@@ -97,6 +98,23 @@ pub(crate) fn refresh(arguments: &[OsString], environment: &BTreeMap<String, Str
             directory.path().display()
         ));
     }
+}
+
+/// `--master`, from which an identity learns the masters if all that it knows have been replaced. The parser reports mistakes.
+fn given_masters(arguments: &[OsString], environment: &BTreeMap<String, String>) -> Vec<String> {
+    let words = Vec::from_iter(
+        arguments
+            .iter()
+            .filter_map(|it| it.to_str())
+            .take_while(|it| *it != "--"),
+    );
+    let joined = words.iter().find_map(|it| it.strip_prefix("--master="));
+    let separate = words.windows(2).find(|pair| pair[0] == "--master").map(|pair| pair[1]);
+    let text = joined
+        .or(separate)
+        .or(environment.get("MESOS_MASTER").map(String::as_str));
+    let masters = text.and_then(|it| it.parse::<client::MasterList>().ok());
+    masters.map(|it| it.addresses().to_vec()).unwrap_or_default()
 }
 
 /// Makes what the file says the defaults of `command`.

@@ -20,23 +20,33 @@ use super::{IdentityDir, now};
 use crate::duration::MesosDuration;
 use crate::private;
 
-/// The ids whose certificates a master rejects until it has caught up with the log.
+/// The units whose certificates a master rejects until it has caught up with the log.
 const REVOKED: &str = "revoked";
+const LIFETIME: Duration = Duration::from_secs(90 * 86_400);
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct AuthorityFlags {
     /// DNS names that cover all masters. They go into the masters' certificates, the tokens and the agents' settings
     #[arg(long = "names", value_name = "NAMES", value_delimiter = ',')]
-    names: Vec<String>,
-    /// Lifetime of the certificates of machines and operators, which are renewed after half of it
-    #[arg(long = "certificate_lifetime", value_name = "DURATION", default_value = "90days")]
-    certificate_lifetime: MesosDuration,
+    pub(crate) names: Vec<String>,
+    /// Lifetime of the certificates of machines and operators, which are renewed after half of it [default: 90days]
+    #[arg(long = "certificate_lifetime", value_name = "DURATION")]
+    certificate_lifetime: Option<MesosDuration>,
 }
 
 impl AuthorityFlags {
+    fn lifetime(&self) -> Duration {
+        self.certificate_lifetime.map_or(LIFETIME, |it| it.0)
+    }
+
+    /// Whether they ask for another lifetime than `authority` has.
+    pub(crate) fn change_lifetime_of(&self, authority: &Authority) -> bool {
+        self.certificate_lifetime.is_some() && self.lifetime().as_micros() != u128::from(authority.lifetime)
+    }
+
     pub(crate) fn check(&self) -> Result<()> {
         ensure!(
-            (10..=3650 * 86_400).contains(&self.certificate_lifetime.0.as_secs()),
+            (10..=3650 * 86_400).contains(&self.lifetime().as_secs()),
             "--certificate_lifetime must be between 10secs and 3650days"
         );
         tls::pki::check_hosts(&self.names).context("--names")
@@ -60,7 +70,7 @@ impl AuthorityFlags {
         (secrets.keys, secrets.seed) = (Pems::new(api.1, raft.1), rand::random());
         secrets.manager_key = manager_key.unwrap_or_else(new_key_file);
         authority.cluster_uid = format!("{:032x}", rand::random::<u128>());
-        authority.lifetime = self.certificate_lifetime.0.as_micros().try_into()?;
+        authority.lifetime = self.lifetime().as_micros().try_into()?;
         authority.names.clone_from(&self.names);
         // `join` recognizes the machines of an adopted cluster by the original in their `ca.pem`.
         authority.roots = vec![Pems::new(api.0, raft.0), Pems::new(api.2, raft.2)];
@@ -117,10 +127,6 @@ pub(crate) fn issue(
     identity: &Identity,
     requests: &Pems,
 ) -> Result<Certificates> {
-    ensure!(
-        online::key_id(&requests.api)? == identity.id,
-        "the key is not the one that has joined; run `mesoraft join` again"
-    );
     let (lifetime, bridges) = (authority.lifetime_of(&identity.role), Pems::concat(&authority.bridges));
     let names = authority.names.iter().filter(|_| identity.role == Role::Master);
     let holder = Holder {
@@ -181,7 +187,7 @@ impl Issuer {
     fn enforce(&self, mut units: BTreeSet<String>) {
         self.ports.iter().for_each(|port| port.reject(units.clone()));
         // A client of the store can take over the frameworks that use it.
-        units.extend([Role::Agent, Role::Monitor].iter().map(unit_of));
+        units.extend([Role::Agent, Role::Monitor, Role::Viewer].iter().map(unit_of));
         self.store.iter().for_each(|port| port.reject(units.clone()));
     }
 }

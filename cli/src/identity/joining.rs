@@ -2,14 +2,18 @@
 
 use std::time::Duration;
 
-use anyhow::{Context, Result, bail, ensure};
+use anyhow::{Context, Result, anyhow, bail, ensure};
 use client::{Encoding, MasterList, Operator, OperatorError};
-use enrollment::{Admission, Call, Denial, Join, JoinToken, Role, SECOND, Trust};
+use enrollment::{Admission, Call, Claim, Denial, Join, JoinToken, Role, SECOND, Trust};
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
 use seams::Seams;
+use seams::address::{host, target};
 use serde::de::DeserializeOwned;
 use tempfile::NamedTempFile;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 
+use super::renewal::BRIEF_TIMEOUT;
 use super::{IdentityDir, now};
 use crate::output::{complain, say};
 use crate::{private, tls_flags};
@@ -17,33 +21,39 @@ use crate::{private, tls_flags};
 const CLOCK_DIFFERENCE_MAX: u64 = 60 * SECOND;
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// A verified connection to the cluster of a token.
+/// A verified connection to the cluster of a token or of an identity.
 pub(crate) struct Session {
-    pub(crate) token: JoinToken,
+    pub(crate) token: Option<JoinToken>,
     pub(crate) trust: Trust,
     pub(crate) deadline: Instant,
+    /// The given addresses that are not those of a master.
+    gateways: Vec<String>,
     masters: Operator,
-    _root: NamedTempFile,
+    _root: Option<NamedTempFile>,
+}
+
+/// Where to look for the masters.
+#[derive(Clone, Default)]
+pub(crate) struct Contacts {
+    /// `--master`, which takes the place of a token's addresses.
+    pub(crate) given: Vec<String>,
+    /// What the machine has learned since an earlier join.
+    pub(crate) known: Vec<String>,
+}
+
+pub(crate) fn deadline_after(limit: Duration) -> Result<Instant> {
+    Instant::now().checked_add(limit).context("--timeout is too long")
 }
 
 impl Session {
-    pub(crate) async fn open(token: JoinToken, limit: Duration) -> Result<Session> {
-        let deadline = Instant::now().checked_add(limit).context("--timeout is too long")?;
-        let unverified = connect(
-            &token,
-            tls::Settings {
-                verify_server_cert: false,
-                ..tls::Settings::api(None, None)
-            },
-        )
-        .await?;
-        let claimed: Trust = call(&unverified, &Call::Trust, deadline).await??;
-        let root = token.pinned_root(&claimed).with_context(|| {
-            format!(
-                "the token is for another cluster than the one at {}: its authority has another fingerprint",
-                token.masters.join(",")
-            )
-        })?;
+    pub(crate) async fn open(token: JoinToken, contacts: &Contacts, deadline: Instant) -> Result<Session> {
+        let listed = if contacts.given.is_empty() {
+            &token.masters
+        } else {
+            &contacts.given
+        };
+        let mut addresses = [&listed[..], &contacts.known].concat();
+        let (root, claimed) = find_root(&token, &addresses, deadline).await?;
         // Before the verification, which a wrong clock would fail with a misleading message.
         let difference = claimed.now.abs_diff(now());
         ensure!(
@@ -54,56 +64,92 @@ impl Session {
         let file = NamedTempFile::new()
             .and_then(|file| std::fs::write(&file, root).map(|()| file))
             .context("cannot write a temporary file")?;
-        let masters = connect(&token, tls::Settings::api(None, Some(file.path().to_owned()))).await?;
+        let seams = tls_flags::secured(
+            Seams::real(),
+            Some(tls::Settings::api(None, Some(file.path().to_owned()))),
+        )?;
+        let gateways = name_gateways(&contacts.given, &claimed.masters, &seams).await;
+        addresses.retain(|it| gateways.iter().all(|gateway| target(gateway) != it));
+        addresses.extend(gateways.iter().cloned());
+        let masters = operator(&addresses, &seams, deadline)?;
         Ok(Session {
             trust: call(&masters, &Call::Trust, deadline).await??,
-            token,
+            token: Some(token),
             deadline,
+            gateways,
             masters,
-            _root: file,
+            _root: Some(file),
         })
     }
 
-    /// Whether the directory is of this cluster; `None` if it is of none.
-    pub(crate) fn owns(&self, directory: &IdentityDir) -> Result<Option<bool>> {
-        if let Some(bundle) = directory.bundle()? {
-            return Ok(Some(bundle.cluster_uid == self.trust.cluster_uid));
-        }
-        Ok(private::read(&directory.file("ca.pem"))?
-            .map(|text| self.trust.roots.iter().any(|root| text.contains(root))))
+    /// Without a token, which yields no further identity.
+    pub(crate) async fn resume(directory: &IdentityDir, contacts: &Contacts, deadline: Instant) -> Result<Session> {
+        let (bundle, ca_file) = (directory.require_bundle()?, directory.file("ca.pem"));
+        let seams = tls_flags::secured(Seams::real(), Some(tls::Settings::api(None, Some(ca_file))))?;
+        let gateways = match contacts.given.is_empty() {
+            true => bundle.gateways,
+            false => name_gateways(&contacts.given, &bundle.masters, &seams).await,
+        };
+        let addresses = [&gateways[..], &contacts.given, &contacts.known, &bundle.masters].concat();
+        let masters = operator(&addresses, &seams, deadline)?;
+        let trust: Trust = call(&masters, &Call::Trust, deadline).await??;
+        Ok(Session {
+            gateways: gateways.into_iter().filter(|it| !trust.masters.contains(it)).collect(),
+            trust,
+            token: None,
+            deadline,
+            masters,
+            _root: None,
+        })
     }
 
-    /// Installs nothing. `retire` is called before the keys of an identity that has ended are replaced.
+    /// Waits for what passes by itself.
+    pub(crate) async fn call<T: DeserializeOwned>(&self, request: &Call) -> Result<Result<T, Denial>> {
+        call(&self.masters, request, self.deadline).await
+    }
+
+    /// For [`Call::Join`] and [`Call::Inspect`].
+    pub(crate) fn request(&self) -> Join {
+        let mut join = Join::default();
+        join.secret = self.token.as_ref().map(|it| it.secret).unwrap_or_default();
+        join
+    }
+
+    /// Installs nothing. `claim` says what a directory has for a role, and `retire` is called before an identity that has ended
+    /// is discarded.
     pub(crate) async fn enroll(
         &self,
         mut join: Join,
         holders: &[(Role, IdentityDir)],
+        claim: impl Fn(&Role) -> Result<Claim>,
         retire: impl AsyncFn(&Role) -> Result<()>,
     ) -> Result<Admission> {
-        join.secret = self.token.secret;
         for _ in 0..=holders.len() {
-            join.requests = holders
-                .iter()
-                .map(|(role, it)| Ok((role.clone(), it.requests(role)?)))
-                .collect::<Result<_>>()?;
-            match call(&self.masters, &Call::Join(join.clone()), self.deadline).await? {
+            (join.requests, join.claims) = (Vec::new(), Vec::new());
+            for (role, directory) in holders {
+                directory.create_seed()?;
+                join.requests.push((role.clone(), directory.requests(role)?));
+                join.claims.push(claim(role)?);
+            }
+            match self.call(&Call::Join(join.clone())).await? {
                 Err(Denial::NeedsNewKey(name))
                     if let Some((role, directory)) = holders.iter().find(|(role, _)| role.name() == name) =>
                 {
                     retire(role).await?;
-                    directory.discard_keys()?;
+                    directory.discard()?;
                     join.node_id.take_if(|_| *role == Role::Master);
                 }
+                Err(Denial::UnknownToken) if self.token.is_none() => bail!(Denial::UnknownIdentity),
                 outcome => return Ok(outcome?),
             }
         }
         bail!("the masters keep asking for new keys")
     }
 
-    /// Writes the token's one identity, and no settings.
-    pub(crate) async fn enroll_into(&self, directory: &IdentityDir, join: Join) -> Result<()> {
+    /// Writes one identity, and no settings.
+    pub(crate) async fn enroll_into(&self, role: &Role, directory: &IdentityDir, join: Join) -> Result<()> {
         let path = directory.path().display();
-        let is_own = self.owns(directory)?.unwrap_or_else(|| {
+        let is_own = directory.belongs_to(&self.trust)?.unwrap_or_else(|| {
             ["config.toml", "credential"]
                 .iter()
                 .all(|name| !directory.file(name).exists())
@@ -112,19 +158,23 @@ impl Session {
             is_own,
             "{path} holds the settings of another cluster; choose another --dir"
         );
-        let other = directory
-            .bundle()?
-            .filter(|it| it.identity.role.name() != self.token.role.name());
+        let other = directory.bundle()?.filter(|it| it.identity.role.name() != role.name());
         ensure!(
             other.is_none(),
             "{path} holds an identity with another role; choose another --dir"
         );
         private::create_directory(directory.path())?;
+        let holders = [(role.clone(), directory.clone())];
         let admission = self
-            .enroll(join, &[(self.token.role.clone(), directory.clone())], async |_| Ok(()))
+            .enroll(join, &holders, |role| directory.claim(role), async |_| Ok(()))
             .await?;
-        let bundle = admission.bundles.first().context("the response has no identity")?;
-        directory.install(bundle)?;
+        let mut bundle = admission
+            .bundles
+            .into_iter()
+            .next()
+            .context("the response has no identity")?;
+        bundle.gateways.clone_from(&self.gateways);
+        directory.install(&bundle)?;
         say(&format!(
             "{path} has the credential and the certificates of {}",
             bundle.identity.principal
@@ -133,14 +183,71 @@ impl Session {
     }
 }
 
-async fn connect(token: &JoinToken, settings: tls::Settings) -> Result<Operator> {
-    let masters = token
-        .masters
+impl IdentityDir {
+    /// Whether the directory is of that cluster; `None` if it is of none.
+    pub(crate) fn belongs_to(&self, cluster: &Trust) -> Result<Option<bool>> {
+        if let Some(bundle) = self.bundle()? {
+            return Ok(Some(bundle.cluster_uid == cluster.cluster_uid));
+        }
+        Ok(private::read(&self.file("ca.pem"))?.map(|text| cluster.roots.iter().any(|root| text.contains(root))))
+    }
+}
+
+fn operator(addresses: &[String], seams: &Seams, deadline: Instant) -> Result<Operator> {
+    let masters = addresses
         .join(",")
         .parse::<MasterList>()?
-        .with_network(tls_flags::secured(Seams::real(), Some(settings))?.network);
-    crate::ports::check_masters(&masters).await?;
-    Ok(Operator::new(&masters, Encoding::Json, masters.seams()).with_limit(ATTEMPT_TIMEOUT))
+        .with_network(seams.network.clone());
+    let limit = deadline
+        .saturating_duration_since(Instant::now())
+        .clamp(BRIEF_TIMEOUT, ATTEMPT_TIMEOUT);
+    Ok(Operator::new(&masters, Encoding::Json, seams.clone()).with_limit(limit))
+}
+
+/// Fetches the root that the token pins, without verification. Another cluster may respond at some of the addresses, so each
+/// is asked by itself.
+async fn find_root(token: &JoinToken, addresses: &[String], deadline: Instant) -> Result<(String, Trust)> {
+    let settings = tls::Settings {
+        verify_server_cert: false,
+        ..tls::Settings::api(None, None)
+    };
+    let seams = &tls_flags::secured(Seams::real(), Some(settings))?;
+    let all = addresses.join(",");
+    crate::ports::check_masters(&all.parse::<MasterList>()?.with_network(seams.network.clone())).await?;
+    let ask = async |address: String| -> Result<Trust> {
+        Ok(call(&operator(&[address], seams, deadline)?, &Call::Trust, deadline).await??)
+    };
+    let endpoints = seams::address::expand(&*seams.network, addresses).await;
+    // A name that does not resolve yet is tried again.
+    let endpoints = std::collections::BTreeSet::from_iter(endpoints.into_iter().chain(addresses.iter().cloned()));
+    let (mut responses, mut failure) = (FuturesUnordered::from_iter(endpoints.into_iter().map(ask)), None);
+    while let Some(response) = responses.next().await {
+        match response.map(|trust| Some((token.pinned_root(&trust)?.clone(), trust))) {
+            Ok(Some(found)) => return Ok(found),
+            Ok(None) => {}
+            Err(error) => failure = Some(error),
+        }
+    }
+    Err(failure.unwrap_or_else(|| {
+        anyhow!("the token is for another cluster than the one at {all}: its authority has another fingerprint")
+    }))
+}
+
+/// The given addresses that are not those of `masters`. A tunnel gets the name of the master behind it, as in `name@host:port`.
+async fn name_gateways(given: &[String], masters: &[String], seams: &Seams) -> Vec<String> {
+    let mut gateways = Vec::new();
+    for address in given.iter().filter(|it| !masters.contains(it)) {
+        let mut chosen = address.clone();
+        let named = masters.iter().map(|it| format!("{}@{}", host(it), target(address)));
+        for candidate in [address.clone()].into_iter().chain(named) {
+            if let Ok(Ok(_)) = timeout(BRIEF_TIMEOUT, seams.network.connect(&candidate)).await {
+                chosen = candidate;
+                break;
+            }
+        }
+        gateways.push(chosen);
+    }
+    gateways
 }
 
 /// Waits for what passes by itself: at boot, the network or the masters may not be up yet.
@@ -149,9 +256,7 @@ async fn call<T: DeserializeOwned>(masters: &Operator, call: &Call, deadline: In
     loop {
         let outcome = masters.enrollment(call).await;
         let reason = match &outcome {
-            Ok(Err(denial @ (Denial::RateLimited | Denial::AddressInUse(_)))) if Instant::now() < deadline => {
-                denial.to_string()
-            }
+            Ok(Err(denial)) if denial.is_temporary() && Instant::now() < deadline => denial.to_string(),
             Err(OperatorError::Unavailable { last, .. }) if Instant::now() < deadline => last.clone(),
             _ => return Ok(outcome?),
         };

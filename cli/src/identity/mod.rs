@@ -2,20 +2,27 @@
 
 pub(crate) mod issuer;
 pub(crate) mod joining;
+pub(crate) mod owner;
 pub(crate) mod renewal;
 
 use std::fs::{self, File};
+use std::net::SocketAddrV4;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context, Result};
 use client::{Encoding, MasterList, Operator};
 use credentials::Credential;
-use enrollment::{Bundle, Pems, Role};
+use enrollment::{Bundle, Claim, Pems, Role};
+use replicated_log::Admin;
 use seams::Seams;
 use tls::pki::{Authority as Port, online};
 
+use self::owner::DataDir;
 use crate::{private, tls_flags};
+
+/// Holds [`Claim::seed`].
+const SEED: &str = "identity.key";
 
 pub(crate) fn now() -> u64 {
     Seams::real().clock.now_micros()
@@ -26,6 +33,10 @@ pub(crate) struct IdentityDir {
     path: PathBuf,
     /// From the flags, in case all that the directory lists have been replaced.
     more_masters: Vec<String>,
+    /// Where the others reach the master or agent that holds it. The identity follows that address.
+    location: Option<SocketAddrV4>,
+    /// Of that service.
+    data: Option<DataDir>,
 }
 
 impl IdentityDir {
@@ -33,11 +44,21 @@ impl IdentityDir {
         IdentityDir {
             path: path.into(),
             more_masters: Vec::new(),
+            location: None,
+            data: None,
         }
     }
 
     pub(crate) fn with_masters(self, more_masters: Vec<String>) -> IdentityDir {
         IdentityDir { more_masters, ..self }
+    }
+
+    pub(crate) fn of_service(self, location: SocketAddrV4, data: DataDir) -> IdentityDir {
+        IdentityDir {
+            location: Some(location).filter(|it| !it.ip().is_unspecified()),
+            data: Some(data),
+            ..self
+        }
     }
 
     pub(crate) fn path(&self) -> &Path {
@@ -66,12 +87,32 @@ impl IdentityDir {
         private::read(&path)?.map(parse).transpose()
     }
 
-    fn require_bundle(&self) -> Result<Bundle> {
+    pub(crate) fn require_bundle(&self) -> Result<Bundle> {
         self.bundle()?
             .with_context(|| format!("{} holds no identity from `mesoraft join`", self.path.display()))
     }
 
-    /// Certificate signing requests. Missing keys are generated and stored first, so that a repeated join is recognized.
+    /// What proves the identity that it holds, or that an interrupted join has got.
+    pub(crate) fn claim(&self, role: &Role) -> Result<Claim> {
+        let (mut claim, bundle) = (Claim::default(), self.bundle()?);
+        claim.role = role.clone();
+        claim.seed = private::read(&self.file(SEED))?.unwrap_or_default().trim().to_owned();
+        claim.port = self.location.map_or(0, |it| it.port());
+        if let Some(bundle) = bundle {
+            (claim.identity, claim.secret) = (Some(bundle.identity), bundle.secret);
+        }
+        Ok(claim)
+    }
+
+    /// Must precede the request to join.
+    pub(crate) fn create_seed(&self) -> Result<()> {
+        match private::read(&self.file(SEED))? {
+            Some(_) => Ok(()),
+            None => private::replace(&self.file(SEED), &format!("{:032x}\n", rand::random::<u128>())),
+        }
+    }
+
+    /// Certificate signing requests. Missing keys are generated and stored first.
     pub(crate) fn requests(&self, role: &Role) -> Result<Pems> {
         let request = |port: Port| -> Result<String> {
             let path = port.identity(&self.path).key_file;
@@ -88,11 +129,13 @@ impl IdentityDir {
         ))
     }
 
-    /// The other files stay, as evidence of the cluster that the machine belongs to.
-    pub(crate) fn discard_keys(&self) -> Result<()> {
-        [Port::Raft, Port::Api]
-            .iter()
-            .try_for_each(|port| private::remove(&port.identity(&self.path).key_file))
+    /// Makes room for another identity. `ca.pem` stays, as evidence of the cluster that the machine belongs to.
+    pub(crate) fn discard(&self) -> Result<()> {
+        let _lock = self.lock()?;
+        let keys = [Port::Raft, Port::Api].map(|port| port.identity(&self.path).key_file);
+        // The last one makes an interrupted call recognizable.
+        let mut files = keys.into_iter().chain([self.file(SEED), self.file(Bundle::FILE)]);
+        files.try_for_each(|file| private::remove(&file))
     }
 
     /// Keeps a service's renewal and a command from writing at once.
@@ -125,15 +168,30 @@ impl IdentityDir {
             .try_for_each(|(name, text)| private::replace(&self.file(name), text))
     }
 
+    /// The identity of the master on the same machine, if this user may read it. That master reports any damage itself.
+    fn master_beside(&self, own: &Bundle) -> Option<(IdentityDir, Bundle)> {
+        let master = IdentityDir::new(self.path.with_file_name(Role::Master.name()));
+        let bundle = master.bundle().ok()?.filter(|it| it.cluster_uid == own.cluster_uid)?;
+        Some((master, bundle))
+    }
+
+    /// For the Raft port.
+    pub(crate) fn admin(&self) -> Result<Admin> {
+        let settings = tls::Settings::raft(Port::Raft.identity(&self.path), Port::Raft.ca_file(&self.path));
+        let voters = self.require_bundle()?.voters.into_values().collect();
+        Ok(Admin::new(voters, tls_flags::secured(Seams::real(), Some(settings))?))
+    }
+
     /// A client of the holder's cluster.
     pub(crate) fn operator(&self, limit: Duration) -> Result<Operator> {
         let (bundle, own) = (self.require_bundle()?, Port::Api.identity(&self.path));
         let settings = tls::Settings::api(
-            fs::exists(&own.cert_file)?.then_some(own),
+            (fs::exists(&own.cert_file)? && fs::exists(&own.key_file)?).then_some(own),
             Some(Port::Api.ca_file(&self.path)),
         );
+        let neighbor = self.master_beside(&bundle).map(|it| it.1.masters).unwrap_or_default();
         let credential = Credential::new(bundle.identity.principal, bundle.secret.into());
-        let masters = [&bundle.masters[..], &self.more_masters]
+        let masters = [&bundle.gateways[..], &bundle.masters, &neighbor, &self.more_masters]
             .concat()
             .join(",")
             .parse::<MasterList>()?

@@ -2,12 +2,15 @@
 //! works after its certificates have expired.
 
 use std::fs::File;
+use std::net::SocketAddrV4;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
-use enrollment::{Bundle, Call, Change, Denial};
+use client::Operator;
+use enrollment::{Bundle, Call, Change, Denial, Role};
 use master_server::SecretsKeys;
 use recurring::RecurringBy;
+use seams::address::{is_port_name, port_name};
 use tokio::sync::oneshot;
 
 use super::{IdentityDir, issuer, now, verify};
@@ -22,6 +25,18 @@ const COMMAND_INTERVAL: Duration = Duration::from_secs(60);
 
 fn is_due(bundle: &Bundle) -> bool {
     bundle.certificates.as_ref().is_some_and(|it| it.renew_at <= now()) || verify(bundle).is_err()
+}
+
+/// Whether certificates for `own` would lack something of `next`, or be rejected.
+fn is_outdated(own: &Bundle, next: &Bundle) -> bool {
+    (own.identity.generation, own.moves, &own.identity.hosts)
+        != (next.identity.generation, next.moves, &next.identity.hosts)
+        || (own.identity.role == Role::Master && own.names != next.names)
+}
+
+fn is_at(bundle: &Bundle, location: SocketAddrV4) -> bool {
+    let mut ports = bundle.identity.hosts.iter().filter(|it| is_port_name(it));
+    bundle.identity.address == Some(*location.ip()) && ports.all(|it| *it == port_name(location))
 }
 
 impl IdentityDir {
@@ -42,7 +57,9 @@ impl IdentityDir {
             secret: own.secret.clone(),
             requests,
         };
-        let mut next: Bundle = masters.enrollment(&call(None)).await??;
+        let mut next = self
+            .follow(&masters, &own, masters.enrollment(&call(None)).await?)
+            .await?;
         if next.version < own.version
             && let Some((keys, authority)) = keys.zip(own.authority.clone())
         {
@@ -52,8 +69,7 @@ impl IdentityDir {
         if next.identity.generation < own.identity.generation {
             bail!("the masters were restored with an earlier authority; run `mesoraft join` with a new token");
         }
-        let renews =
-            own.certificates.is_some() && (is_due(&own) || next.identity.generation != own.identity.generation);
+        let renews = own.certificates.is_some() && (is_due(&own) || is_outdated(&own, &next));
         if renews {
             next = masters
                 .enrollment(&call(Some(self.requests(&own.identity.role)?)))
@@ -62,7 +78,9 @@ impl IdentityDir {
         } else {
             next.certificates.clone_from(&own.certificates);
         }
+        next.gateways.clone_from(&own.gateways);
         self.update(&own, &next)?;
+        self.data.iter().try_for_each(|it| it.keep_current(&next))?;
         Ok(if renews {
             PAUSE_MIN
         } else {
@@ -70,11 +88,67 @@ impl IdentityDir {
         })
     }
 
-    /// For a master, whose Raft port needs valid certificates before there can be a leader.
+    /// Moves the identity to where its service is, unless the response to a refresh shows it there.
+    async fn follow(&self, masters: &Operator, own: &Bundle, refreshed: Result<Bundle, Denial>) -> Result<Bundle> {
+        let role = &own.identity.role;
+        let is_elsewhere = |location: &SocketAddrV4| match &refreshed {
+            Ok(bundle) => matches!(role, Role::Master | Role::Agent) && !is_at(bundle, *location),
+            // Another machine may have taken its address.
+            Err(denial) => *role == Role::Agent && *denial == Denial::Revoked,
+        };
+        let Some(location) = self.location.filter(is_elsewhere) else {
+            return Ok(refreshed?);
+        };
+        let moved = masters
+            .enrollment(&Call::Move(*location.ip(), self.claim(role)?))
+            .await?;
+        Ok(match (moved, refreshed) {
+            // A master may be reached at any of its hosts.
+            (Err(_), Ok(bundle)) if bundle.identity.hosts.contains(&location.ip().to_string()) => bundle,
+            // Release 0.6.0 does not know the call.
+            (Err(Denial::Invalid(_)), Err(denial)) => bail!(denial),
+            (moved, _) => moved.with_context(|| format!("cannot move the identity to {}", location.ip()))?,
+        })
+    }
+
+    /// Whether its service has started at an address for which it has no certificate.
+    pub(crate) fn has_moved(&self) -> bool {
+        let bundle = self.bundle().ok().flatten();
+        self.location
+            .zip(bundle)
+            .is_some_and(|(location, it)| it.identity.role == Role::Agent && !is_at(&it, location))
+    }
+
+    /// Renews expired certificates before an agent loads them, and waits for those of a new address. Otherwise the background
+    /// renewal does without a leader. Returns whether the agent was marked gone.
+    pub(crate) async fn prepare_start(&self) -> bool {
+        let mut failures = RecurringBy::default();
+        while let Err(error) = self.refresh(None, BRIEF_TIMEOUT).await {
+            if failures.is_due_at_once(&error.downcast_ref::<Denial>().map(Denial::to_string)) {
+                tracing::warn!("cannot refresh the identity: {error:#}");
+            }
+            if is_gone(&error) || !self.has_moved() {
+                return is_gone(&error);
+            }
+            tokio::time::sleep(PAUSE_MIN).await;
+        }
+        false
+    }
+
+    /// For a master, whose Raft port needs valid certificates for its address before there can be a leader.
     pub(crate) fn renew_alone(&self, keys: &SecretsKeys) -> Result<()> {
         let former = self.require_bundle()?;
         let mut bundle = former.clone();
-        if let Some(authority) = bundle.authority.as_ref().filter(|_| is_due(&bundle)) {
+        let address = self.location.map(|it| it.ip().to_string());
+        bundle
+            .identity
+            .hosts
+            .extend(address.filter(|it| !former.identity.hosts.contains(it)));
+        if let Some(authority) = bundle
+            .authority
+            .as_ref()
+            .filter(|_| is_due(&former) || is_outdated(&former, &bundle))
+        {
             let requests = self.requests(&bundle.identity.role)?;
             bundle.certificates = Some(issuer::issue(
                 authority,
@@ -121,16 +195,17 @@ impl IdentityDir {
                 }
                 Err(error) if is_gone(&error) => return tracing::error!("{error}"),
                 Err(error) => {
+                    let is_awaited = error.downcast_ref().is_some_and(Denial::is_temporary);
                     let alone = keys.and_then(|keys| self.renew_alone(keys).err());
                     if failures.is_due_at_once(&(error.is::<Denial>(), alone.is_some())) {
                         tracing::warn!(directory = %self.path().display(), "cannot refresh the identity; retrying: {:#}", alone.unwrap_or(error));
                     }
-                    // A large fleet must not greet a new leader all at once.
+                    // A large fleet must not greet a new leader all at once. But it watches an address only while it is asked to.
                     let interval = self
                         .require_bundle()
                         .map_or(RETRY_PAUSE_MAX, |it| Duration::from_micros(it.interval));
                     retry_pause = (2 * retry_pause).min(interval.clamp(PAUSE_MIN, RETRY_PAUSE_MAX));
-                    retry_pause
+                    if is_awaited { PAUSE_MIN } else { retry_pause }
                 }
             };
             tokio::time::sleep(pause.mul_f64(rand::random_range(0.75..1.25))).await;
@@ -139,6 +214,7 @@ impl IdentityDir {
 
     /// A client has no service, so its commands refresh it. They report an unavailable cluster themselves.
     pub(crate) async fn refresh_for_command(&self, needs_certificate: bool) -> Result<()> {
+        self.learn_from_master()?;
         let (bundle, stamp) = (self.require_bundle()?, self.file("refreshed"));
         let age = stamp
             .metadata()
@@ -148,6 +224,10 @@ impl IdentityDir {
         // With fewer than three masters, the cluster is probably still being installed.
         if !needs_certificate
             && bundle.masters.len() >= bundle.names.len() + 3
+            && self
+                .more_masters
+                .iter()
+                .all(|it| bundle.masters.contains(it) || bundle.gateways.contains(it))
             && age.is_some_and(|age| age < COMMAND_INTERVAL)
         {
             return Ok(());
@@ -161,6 +241,23 @@ impl IdentityDir {
             Err(error) if !error.is::<client::OperatorError>() => Err(error),
             _ => Ok(()),
         }
+    }
+
+    /// Root's identity lies beside that of a master, which is kept current while nobody runs a command. That also works once
+    /// there is no leader to ask.
+    fn learn_from_master(&self) -> Result<()> {
+        let own = self.require_bundle()?;
+        let changed_at = |it: &IdentityDir| it.file(Bundle::FILE).metadata().and_then(|it| it.modified()).ok();
+        let Some((_, theirs)) = self
+            .master_beside(&own)
+            .filter(|(master, _)| changed_at(master) > changed_at(self))
+        else {
+            return Ok(());
+        };
+        let mut next = own.clone();
+        (next.masters, next.voters) = (theirs.masters, theirs.voters);
+        // Expired certificates cannot be installed again; the refresh replaces them.
+        if is_due(&own) { Ok(()) } else { self.update(&own, &next) }
     }
 }
 

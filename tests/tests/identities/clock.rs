@@ -22,6 +22,7 @@ fn corrected_after_init(offset: &str) -> Result<()> {
         &format!("set_clock {offset}"),
         r#"on 1 init
         cp $(identity 1 master)/ca.pem oldest.pem; token monitor prometheus --dir=monitor
+        token agent > early.token
         stop 1 agent; stop 1 master
         set_clock +0
         start 1 master; start 1 agent
@@ -29,6 +30,9 @@ fn corrected_after_init(offset: &str) -> Result<()> {
         token agent > agent.token
         on 2 join --token_file=agent.token
         mesoraft run -- echo works | grep -x works
+        mesoraft agents gone $(agent_id 2) --yes
+        on 2 join $(token agent)
+        fails_with expired on 3 join --token_file=early.token
         all_are_fresh 1:5050 1:5051 2:5051
         mesoraft identities renew --tls_dir=monitor; openssl verify -CAfile oldest.pem monitor/cert.pem
 
@@ -68,5 +72,24 @@ fn a_clock_that_was_ahead_at_a_rotation_is_corrected_without_a_restart() -> Resu
         eventually 'mesoraft status && mesoraft members list'
         on 2 join $(token agent)
         finish_task"#,
+    ])
+}
+
+#[test]
+#[ignore = "needs libfaketime"]
+fn after_months_a_revoked_machine_stays_out_and_a_vanished_one_has_expired() -> Result<()> {
+    run(&[
+        CLOCK,
+        r#"on 1 init; token agent --ttl=365days > agent.token
+        on 2 join --token_file=agent.token
+        mesoraft join --token_file=agent.token --dir=vanished --ip=$NET.3
+        mesoraft identities revoke $NET.2
+        stop 2 agent; stop 1 agent; stop 1 master
+        set_clock +100d
+        start 1 master
+        eventually "mesoraft identities list | grep 'agent@$NET.3 .* gone'"
+        fails_with 'has vanished' mesoraft identities renew --tls_dir=vanished
+        rm -r 2; fails_with 'was revoked' on 2 join --token_file=agent.token
+        start 1 agent; eventually has_agents 1"#,
     ])
 }

@@ -8,7 +8,7 @@ use super::{FULL_CLUSTER, run};
 fn init_runs_a_task_and_clients_join_with_the_permissions_of_their_role() -> Result<()> {
     run(&[r#"on 1 init > printed
         grep 'Keep a copy of .*/secrets.key' printed
-        mesoraft run -- echo hello | grep -x hello
+        mesoraft run --name=hello -- echo hello | grep -x hello
         on 2 $(grep -o 'join mesoraft1-agent-.*' printed)
         has_agents 2
 
@@ -27,7 +27,18 @@ fn init_runs_a_task_and_clients_join_with_the_permissions_of_their_role() -> Res
         fails_with 'other permissions' token operator shop
         token monitor prometheus --dir=monitor
         test $(code 1:5050/metrics -u $(login monitor)) = 200
+        https 1:5050/slaves -u $(login monitor) | grep -F $NET.2:5051
         test $(code 1:5050/raft/snapshot -u $(login monitor)) = 403
+
+        token viewer vera --dir=vera
+        for command in status 'agents list' 'frameworks list' 'tasks list' roles 'quota list' 'maintenance list'; do as vera $command; done
+        as vera frameworks list --state=removed | grep -w web
+        fails_with 'read sandboxes' as vera tasks logs hello
+        for command in 'quota remove web' "agents drain $NET.2" 'snapshot save backup' 'tokens list'; do fails_with '403|everything' as vera $command; done
+        fails_with 'Not authorized' as vera run -- true
+        mesoraft identities list | grep 'vera *viewer'
+        # Release 0.6.0 would not understand the list otherwise.
+        mesoraft api /enrollment --data='"identities"' > listed; absent '"viewer"' listed
         test -z "$(find 1/etc/mesoraft/{identity,secrets.key} shop -type f -size +0 -perm /077)""#])
 }
 
@@ -83,7 +94,7 @@ fn init_and_join_continue_after_a_kill_at_each_step() -> Result<()> {
 }
 
 #[test]
-fn the_first_master_is_repaired_and_a_removed_one_is_replaced() -> Result<()> {
+fn wiped_reinstalled_and_removed_masters_return() -> Result<()> {
     run(&[
         FULL_CLUSTER,
         r#"start_task
@@ -91,14 +102,13 @@ fn the_first_master_is_repaired_and_a_removed_one_is_replaced() -> Result<()> {
         eventually 'grep "repaired the data directory" 1/var/log/mesoraft-master.log && mesoraft status'
 
         stop 3 master; rm -r 3
-        fails_with 'members remove 3' on 3 join --agent=false $(token master)
-        eventually mesoraft members remove 3
         on 3 join --agent=false $(token master)
-        grep -x MESOS_NODE_ID=4 3/etc/mesoraft/master
+        grep -x MESOS_NODE_ID=3 3/etc/mesoraft/master
+        eventually mesoraft status
 
         eventually mesoraft members remove 2
         on 2 join $(token master) | grep 'old data is now in'
-        grep -x MESOS_NODE_ID=5 2/etc/mesoraft/master
+        grep -x MESOS_NODE_ID=4 2/etc/mesoraft/master
         eventually mesoraft status
         finish_task"#,
     ])

@@ -1,7 +1,7 @@
 //! Renewal, rotation, restore and adoption.
 
 use anyhow::Result;
-use cluster_tests::releases::binary_of_0_5;
+use cluster_tests::releases::{binary_of_0_5, previous_binary};
 
 use super::{FULL_CLUSTER, run};
 
@@ -125,5 +125,59 @@ fn a_cluster_of_the_previous_guide_adopts_identities_without_losing_a_task() -> 
         on 4 $join --agent=false
         test $(code 4:5050/flags -u ops:three) = 200
         mesoraft run -- true"#,
+    ])
+}
+
+#[test]
+#[ignore = "needs the previous release"]
+fn identities_of_the_previous_release_are_protected_and_follow_their_machines() -> Result<()> {
+    run(&[
+        &format!(
+            "CURRENT=$(readlink bin/mesoraft) PREVIOUS={}",
+            previous_binary()?.display()
+        ),
+        r#"ln -sf $PREVIOUS bin/mesoraft
+        on 1 init --agent=false; token agent > agent.token
+        for n in 2 3; do on $n join --token_file=agent.token; done
+        token framework executors --dir=executors
+        before="$($CURRENT agents list | grep -oP '\S+-S\d+' | sort) $(identity_id 2 agent)"
+        mesoraft members hold-version
+        ln -sf $CURRENT bin/mesoraft
+        # Under a leader of the previous release.
+        on 2 join
+        stop 1 master; start 1 master; eventually has_agents 2
+
+        revoked=$(token master); mesoraft tokens revoke $revoked
+        # steal PROGRAM DIRECTORY TOKEN FLAG...
+        steal() {
+            rm -rf loot; mkdir loot; cp $2/key.pem loot
+            $1 join "${@:3}" --dir=loot --timeout=5secs || true
+            absent $(secret $2) loot
+        }
+        steal_all() {
+            for program in $PREVIOUS $CURRENT; do
+                steal $program executors $(token framework other)
+                steal $program $(identity 1 master) $revoked --ip=$NET.1
+                steal $program $(identity 1 master) --token_file=agent.token --ip=$NET.1
+                steal $program $(identity 2 agent) --token_file=agent.token --ip=$NET.2
+            done
+        }
+        steal_all
+        fails_with 'needs cluster version 17' token viewer vera
+        fails_with 'needs cluster version 17' mesoraft join --root=2 --ip=$NET.12
+        eventually has_agents 2
+        mesoraft members release-version
+        eventually token viewer vera --dir=vera
+        steal_all
+        $PREVIOUS identities list | grep vera
+        $PREVIOUS join --token_file=agent.token --root=4 --ip=$NET.4; mesoraft leave --root=4
+
+        # This data has nothing beside it that names its cluster.
+        stop 3 agent; rm -r 3/etc
+        on 3 join --token_file=agent.token & reinstalled=$!
+        mesoraft join --root=2 --ip=$NET.12 --timeout=2mins
+        wait $reinstalled
+        test "$before" = "$(mesoraft agents list | grep -oP '\S+-S\d+' | sort) $(identity_id 2 agent)"
+        has_agents 2"#,
     ])
 }

@@ -1,9 +1,12 @@
 //! `init`, `join`, and the life of the identities that they issue, with real processes and default settings.
 
+mod addresses;
 mod clock;
 mod defaults;
 mod joining;
+mod leaving;
 mod lifetime;
+mod second_day;
 mod separation;
 mod verifiers;
 

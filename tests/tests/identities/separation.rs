@@ -22,26 +22,51 @@ fn an_agents_token_yields_no_other_role_or_address() -> Result<()> {
             "$NET.3",
             "has the role agent, not master",
         ),
-        (
-            edited(Role::Operator, token.secret),
-            "$NET.3",
-            "a machine needs an address",
-        ),
+        (edited(Role::Operator, token.secret), "", "a machine needs an address"),
         (edited(Role::Agent, [0; 16]), "$NET.3", "the token is unknown"),
         (text.clone(), "$NET.1", "needs a master.s token"),
         (text.clone(), "$NET.2", "belongs to agent@"),
         (text.clone(), "192.0.2.1", "comes from 127"),
     ] {
         site.run(&format!(
-            "fails_with '{error}' mesoraft join {token} --dir=new --ip={address} --timeout=0secs"
+            "address={address}; fails_with '{error}' mesoraft join {token} --dir=new ${{address:+--ip=$address}} --timeout=0secs"
         ))?;
     }
+    // The command rejects --hosts, so this request is made by hand.
+    let request = format!(
+        r#"'{{"join":{{"secret":{:?},"address":"'$NET.3'","hosts":["'$NET.1'","master.example.org"],"requests":[["agent",{{"api":"'"$csr"'","raft":""}}]]}}}}'"#,
+        token.secret
+    );
     site.run(&format!(
-        "mesoraft join {text} --dir=new --ip=$NET.3 --hosts=$NET.1,master.example.org"
+        r#"fails_with 'does not apply' mesoraft join {text} --dir=new --ip=$NET.3 --hosts=master.example.org
+        csr=$(openssl req -new -key new/key.pem -subj /CN=master | sed -z 's/\n/\\n/g')
+        https 1:5050/enrollment -d {request} > admission
+        grep '"raft":""}},"renew_at"' admission
+        grep -oP '"chains":{{"api":"\K[^"]*' admission | sed 's/\\n/\n/g' > new/cert.pem"#
     ))?;
     let certificate = openssl::x509::X509::from_pem(&std::fs::read(site.path("new/cert.pem"))?)?;
-    ensure!(certificate.subject_alt_names().map(|it| it.len()) == Some(1) && !site.path("new/raft-cert.pem").exists());
+    ensure!(certificate.subject_alt_names().map(|it| it.len()) == Some(1));
     Ok(())
+}
+
+#[test]
+fn a_tls_key_yields_no_secret_whatever_the_token() -> Result<()> {
+    run(&[
+        r#"on 1 init --agent=false; token agent > agent.token; on 2 join --token_file=agent.token
+        token framework executors --addresses=$NET.2 --dir=executors
+        revoked=$(token master); mesoraft tokens revoke $revoked
+        # steal DIRECTORY TOKEN FLAG...
+        steal() {
+            rm -rf loot; mkdir loot; cp $1/key.pem loot
+            mesoraft join "${@:2}" --dir=loot --timeout=5secs || true
+            absent $(secret $1) loot
+            test ! -e loot/raft-cert.pem
+        }
+        steal executors $(token framework other); grep '^other ' loot/credential
+        steal $(identity 1 master) $revoked --ip=$NET.1
+        steal $(identity 2 agent) --token_file=agent.token --ip=$NET.2
+        has_agents 1"#,
+    ])
 }
 
 #[test]

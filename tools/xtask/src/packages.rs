@@ -270,6 +270,11 @@ pub(crate) const NODES: &[Need] = &[
         present: || exist(&["/bin/busybox"]) && !shell::quietly(Command::new("ldd").arg("/bin/busybox")),
     },
     Need {
+        what: "socat",
+        packages: &["socat"],
+        present: || exist(&["/usr/bin/socat"]),
+    },
+    Need {
         what: "faketime",
         packages: &["faketime"],
         present: || exist(&["/usr/bin/faketime"]),

@@ -1,5 +1,6 @@
 //! TLS of the two ports of a master.
 
+use std::net::SocketAddrV4;
 use std::path::PathBuf;
 use std::sync::{Arc, OnceLock};
 
@@ -11,6 +12,7 @@ use tls::{Purpose, Settings, TlsNetwork};
 
 use crate::flags::Declaration;
 use crate::identity::issuer::Issuer;
+use crate::identity::owner::DataDir;
 use crate::tls_flags::{self, HEADING, RaftTlsFlags, ServerTlsFlags};
 
 /// All flags of TLS that a master has.
@@ -34,19 +36,38 @@ pub(super) struct EncryptionFlags {
 
 impl EncryptionFlags {
     /// Call it before the certificates are loaded, which may have expired while the master was down.
-    pub(super) fn start_renewal(&self, keys: &master_server::SecretsKeys, own_address: String) -> anyhow::Result<()> {
+    pub(super) fn start_renewal(
+        &self,
+        keys: &master_server::SecretsKeys,
+        own_address: SocketAddrV4,
+        data: DataDir,
+    ) -> anyhow::Result<()> {
         let Some(directory) = self.api.folder().identity() else {
             return Ok(());
         };
+        let directory = directory.of_service(own_address, data);
         if directory.has_identity()
             && let Err(error) = directory.renew_alone(keys)
         {
             tracing::warn!("starting with the present certificates: {error:#}");
         }
         directory
-            .with_masters(vec![own_address])
+            .with_masters(vec![own_address.to_string()])
             .keep_current(Some(keys.clone()))
             .map(drop)
+    }
+
+    /// The members in `--join` may all have been replaced since the installation.
+    pub(super) fn with_known_voters(&self, mut join: Vec<String>) -> Vec<String> {
+        // `start_renewal` has reported a damaged identity.
+        let bundle = self.api.folder().identity().and_then(|it| it.bundle().ok().flatten());
+        let voters = bundle
+            .filter(|_| !join.is_empty())
+            .map(|it| it.voters)
+            .unwrap_or_default();
+        let unlisted = Vec::from_iter(voters.into_values().filter(|it| !join.contains(it)));
+        join.extend(unlisted);
+        join
     }
 
     /// The TLS of the HTTP port, with mandatory client certificates.

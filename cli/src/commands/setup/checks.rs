@@ -10,8 +10,7 @@ use nix::unistd::AccessFlags;
 
 use super::machine::Machine;
 use super::service::{Service, systemctl};
-use crate::identity::joining::Session;
-use crate::identity::{IdentityDir, now};
+use crate::identity::now;
 
 const FREE_MIB_MIN: u64 = 512;
 /// 2025-01-01. A machine without a clock source starts earlier.
@@ -24,39 +23,19 @@ pub(super) fn permission(machine: &Machine) -> Result<()> {
         .with_context(|| format!("cannot write to {}; run this as root, or use --root", etc.display()))
 }
 
-/// Errors: the machine has anything of a cluster other than that of `session`.
-pub(super) fn ownership(machine: &Machine, session: Option<&Session>) -> Result<()> {
-    for role in [Role::Master, Role::Agent, Role::Manager] {
-        let service = machine.service(role)?;
-        let directory = service
-            .settings
-            .get("tls_dir")
-            .map_or_else(|| service.identity.clone(), IdentityDir::new);
-        let is_used = service.has_data()
-            || service.has_cluster()
-            || directory.file("ca.pem").exists()
-            || directory.has_identity();
-        if is_used && session.map(|it| it.owns(&directory)).transpose()?.flatten() != Some(true) {
-            bail!(
-                "this machine's {} belongs to another cluster, which is never overwritten. To give it up, stop it, reset {}, and remove {} and {}",
-                service.role.name(),
-                machine.etc(service.role.name()).display(),
-                machine.etc("identity").display(),
-                service.work_dir().display()
-            );
-        }
-    }
-    Ok(())
-}
-
 /// Reports all problems at once.
-pub(super) fn fitness(machine: &Machine, services: &[Service<'_>], address: Ipv4Addr) -> Result<()> {
+pub(super) fn fitness(machine: &Machine, roles: &[Role], address: Ipv4Addr) -> Result<()> {
     ensure!(
         now() > PLAUSIBLE_SINCE,
         "this machine's clock shows {}; synchronize it",
         jiff::Timestamp::now()
     );
     tls::pki::check_hosts(&machine.hosts).context("--hosts")?;
+    let services = roles
+        .iter()
+        .filter(|it| it.is_service())
+        .map(|it| machine.service(it.clone()));
+    let services = services.collect::<Result<Vec<_>>>()?;
     let outcomes = services
         .iter()
         .flat_map(|it| [ports(it, address), disk(it), programs(it)]);
@@ -71,7 +50,10 @@ pub(super) fn fitness(machine: &Machine, services: &[Service<'_>], address: Ipv4
 }
 
 fn ports(service: &Service<'_>, address: Ipv4Addr) -> Result<()> {
-    let (settings, is_running) = (&service.settings, service.is_running()?);
+    let address = service.listen_ip_at(address)?;
+    // Unless it restarts at another address.
+    let is_running = service.is_running()? && (service.listen_ip()? == address || address.is_unspecified());
+    let settings = &service.settings;
     let mut ports = match service.role {
         _ if is_running => Vec::new(),
         Role::Master => vec![service.port()?, service.raft_port()?],
@@ -86,7 +68,6 @@ fn ports(service: &Service<'_>, address: Ipv4Addr) -> Result<()> {
                 .map_or(is_added.then_some(default), |port| (!is_running).then_some(port)),
         );
     }
-    let address = settings.parsed("ip")?.unwrap_or(address);
     for port in ports {
         match TcpListener::bind((address, port)) {
             Err(error) if error.kind() == ErrorKind::AddrInUse => bail!("port {port} is in use"),

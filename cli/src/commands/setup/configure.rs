@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use anyhow::Result;
 use enrollment::{Admission, Bundle, Role};
 
-use super::machine::create_public;
+use super::machine::{create_public, is_local};
 use super::service::{Service, systemctl};
 use crate::output::say;
 use crate::private;
@@ -32,10 +32,7 @@ impl Service<'_> {
         let is_first_time = self.settings.get("tls_dir") != self.identity.path().to_str();
         self.settings.set("tls_dir", self.identity.path().display());
         self.settings.set_default("work_dir", self.work_dir().display());
-        self.settings.set_default("ip", address);
-        if self.settings.parsed("ip")? != Some(address) {
-            self.settings.set_default("advertise_ip", address);
-        }
+        self.readdress(address)?;
         if self.role != Role::Master && is_first_time {
             self.settings
                 .set("master", format!("file://{}", self.identity.file("masters").display()));
@@ -43,7 +40,7 @@ impl Service<'_> {
                 .set("credential", self.identity.file("credential").display());
         }
         match self.role {
-            Role::Master => self.configure_master(bundle, admission)?,
+            Role::Master => self.configure_master(bundle, admission, is_first_time)?,
             Role::Agent => self.configure_agent(is_first_time)?,
             _ => {
                 self.create_directory(&self.work_dir())?;
@@ -51,8 +48,52 @@ impl Service<'_> {
                 self.settings.set_default("zk_tls", true);
             }
         }
-        self.apply_defaults(is_first_time && !self.has_data())?;
+        self.apply_defaults(is_first_time && !self.has_run_by_hand()?)?;
+        if self.role != Role::Manager {
+            create_public(&self.work_dir())?;
+            self.data().assign(bundle)?;
+        }
         self.save()
+    }
+
+    /// Whether it has data that no installed service has written. One that was reinstalled is new, because its tasks have ended.
+    fn has_run_by_hand(&self) -> Result<bool> {
+        Ok(self.has_data() && self.data().owner()?.is_none())
+    }
+
+    /// The address at which it listens once the others reach it at `address`. That differs behind NAT.
+    pub(super) fn listen_ip_at(&self, address: Ipv4Addr) -> Result<Ipv4Addr> {
+        let (Some(ip), advertised) = (self.settings.parsed::<Ipv4Addr>("ip")?, self.advertised_ip()?) else {
+            return Ok(address);
+        };
+        let stays =
+            ip.is_unspecified() || advertised == Some(address) || (advertised != Some(ip) && !is_local(address));
+        Ok(if stays { ip } else { address })
+    }
+
+    /// Replaces its former address wherever the settings have it.
+    pub(super) fn readdress(&mut self, address: Ipv4Addr) -> Result<()> {
+        let enrolled = self.identity.bundle()?.and_then(|it| it.identity.address);
+        let (former, ip) = ([self.advertised_ip()?, enrolled], self.listen_ip_at(address)?);
+        self.settings.set("ip", ip);
+        if ip != address || self.settings.get("advertise_ip").is_some() {
+            self.settings.set("advertise_ip", address);
+        }
+        for former in former.into_iter().flatten().filter(|it| *it != address) {
+            for flag in [
+                "hostname",
+                "advertise_host",
+                "raft_advertise",
+                "initial_cluster",
+                "join",
+            ] {
+                if let Some(value) = self.settings.get(flag) {
+                    let value = with_address(value, former, address);
+                    self.settings.set(flag, value);
+                }
+            }
+        }
+        Ok(())
     }
 
     /// Writes the file of a flag, unless the settings name one that exists.
@@ -76,10 +117,11 @@ impl Service<'_> {
         Ok(())
     }
 
-    fn configure_master(&mut self, bundle: &Bundle, admission: &Admission) -> Result<()> {
+    fn configure_master(&mut self, bundle: &Bundle, admission: &Admission, is_first_time: bool) -> Result<()> {
         self.create_directory(&self.work_dir())?;
         let node_id = bundle.identity.node_id.unwrap_or(1);
-        if !self.has_cluster() || self.settings.parsed("node_id")?.unwrap_or(1) != node_id {
+        let is_empty = !self.has_data() && !bundle.voters.is_empty();
+        if is_empty || !self.has_cluster() || self.settings.parsed("node_id")?.unwrap_or(1) != node_id {
             self.settings.set("node_id", node_id);
             admission
                 .flags
@@ -99,6 +141,14 @@ impl Service<'_> {
                     .map(|text| self.provide(flag, name, text))
                     .transpose()?;
             }
+        }
+        let owner = self.data().owner()?.filter(|_| is_first_time && self.has_data());
+        for (flag, value) in owner.map(|it| it.settings).unwrap_or_default() {
+            self.settings.set_default(&flag, value);
+        }
+        if self.machine.spare {
+            self.settings.unset("learner");
+            self.settings.set("spare", true);
         }
         if self.machine.kubernetes {
             let store = [
@@ -126,8 +176,9 @@ impl Service<'_> {
     fn configure_agent(&mut self, is_first_time: bool) -> Result<()> {
         if is_first_time {
             // One that is prepared for a new agent is meant for monitoring.
+            let is_adopted = self.has_run_by_hand()?;
             for flag in ["http_credentials", "acls"] {
-                if let Some(file) = self.settings.get(flag).filter(|_| self.has_data()) {
+                if let Some(file) = self.settings.get(flag).filter(|_| is_adopted) {
                     say(&format!(
                         "the agent no longer uses --{flag}={file}; the masters now authorize its callers"
                     ));
@@ -148,5 +199,29 @@ impl Service<'_> {
             }
         }
         Ok(())
+    }
+}
+
+/// Edits a host, or a list of `host:port` or `id=host:port`.
+fn with_address(value: &str, former: Ipv4Addr, address: Ipv4Addr) -> String {
+    let replace = |piece: &str| match piece.trim_end_matches([',', '=', ':']).trim() == former.to_string() {
+        true => piece.replace(&former.to_string(), &address.to_string()),
+        false => piece.to_owned(),
+    };
+    value.split_inclusive([',', '=', ':']).map(replace).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_whole_former_address_is_replaced() {
+        let edited = with_address(
+            "1=10.0.0.1:5150,2=10.0.0.10:5150, 10.0.0.1:1",
+            [10, 0, 0, 1].into(),
+            [10, 0, 1, 7].into(),
+        );
+        assert_eq!(edited, "1=10.0.1.7:5150,2=10.0.0.10:5150, 10.0.1.7:1");
     }
 }

@@ -10,15 +10,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use enrollment::{Admission, Authority, Bundle, Change, Identity, JoinToken, Role, Token};
+use enrollment::{Admission, Authority, Bundle, Change, Identity, JoinToken, Role, Token, Trust};
 use tokio::time::Instant;
 
-use super::machine::Machine;
+use super::converge::{Command, converge};
+use super::machine::{Machine, cluster_of};
+use super::plan::{self, Flags, Source};
 use super::service::Service;
-use super::{checks, join};
 use crate::commands::tokens;
 use crate::identity::issuer::{self, AuthorityFlags};
-use crate::identity::joining::Session;
+use crate::identity::joining::{Contacts, Session};
+use crate::identity::renewal::BRIEF_TIMEOUT;
 use crate::output::say;
 use crate::private;
 
@@ -26,6 +28,8 @@ use crate::private;
 const ACLS: &str = "{\n  \"permissive\": false\n}\n";
 /// In the work directory, to which the service is confined.
 const BACKUP_COPY: &str = "restore.snapshot";
+/// Among the files of the master's identity: names the backup that it has begun with.
+const RESTORED_FROM: &str = "restored-from";
 const CALL_TIMEOUT: Duration = Duration::from_secs(10);
 
 #[derive(Debug, clap::Args)]
@@ -36,7 +40,8 @@ pub(crate) struct Args {
     /// Restore the cluster from this backup, with its authority and identities
     #[arg(long = "restore", value_name = "FILE", requires = "secrets_key", conflicts_with_all = ["names", "certificate_lifetime"])]
     restore: Option<PathBuf>,
-    /// The cluster's key, which is copied to /etc/mesoraft [default: a new one]
+    /// The cluster's key, which is copied to /etc/mesoraft. With it, the data of a reinstalled master is used again [default: a
+    /// new one]
     #[arg(long = "secrets_key", value_name = "FILE")]
     secrets_key: Option<PathBuf>,
     #[command(flatten)]
@@ -53,15 +58,18 @@ fn cluster_name(text: &str) -> Result<String, &'static str> {
         .ok_or("expected a name without quotes, backslashes and control characters")
 }
 
-/// What a restore continues with.
-struct Backup {
+/// What a first master begins with.
+#[derive(Clone)]
+struct Beginning {
     cluster: String,
     authority: Arc<Authority>,
     node_id: u64,
+    /// Tells a backup from the others of its cluster.
+    position: String,
 }
 
-impl Backup {
-    fn read(file: &Path, secrets_key: &Path) -> Result<Backup> {
+impl Beginning {
+    fn of_backup(file: &Path, secrets_key: &Path) -> Result<Beginning> {
         let (head, registry) = master_server::read_snapshot(&mut BufReader::new(File::open(file)?))?;
         let authority = registry
             .enrollment()
@@ -69,165 +77,129 @@ impl Backup {
             .ok()
             .context("its cluster issued no identities; see docs/operating/backup.md")?;
         issuer::unseal(&issuer::read_keys(secrets_key)?, authority)?;
-        Ok(Backup {
+        Ok(Beginning {
+            position: format!(
+                "{} {} {}\n",
+                registry.cluster().id.as_deref().unwrap_or_default(),
+                head.term,
+                head.index
+            ),
             cluster: head.cluster,
             authority: authority.clone(),
             node_id: registry.enrollment().next_node_id(),
         })
     }
+
+    fn of_disk(master: &Service<'_>) -> Result<Option<Beginning>> {
+        let owner = master.data().owner()?.filter(|_| master.has_data());
+        Ok(owner.and_then(|mut it| {
+            Some(Beginning {
+                cluster: it.settings.remove("cluster")?,
+                authority: it.bundle.authority?,
+                node_id: it.bundle.identity.node_id?,
+                position: String::new(),
+            })
+        }))
+    }
+}
+
+struct Init<'a> {
+    args: &'a Args,
+    backup: Option<Beginning>,
 }
 
 pub(crate) fn main(args: Args) -> Result<ExitCode> {
-    crate::commands::run_command(args.run()).map(|()| ExitCode::SUCCESS)
+    args.authority.check()?;
+    args.secrets_key.as_deref().map(issuer::read_keys).transpose()?;
+    let read = |(file, key): (&PathBuf, &PathBuf)| {
+        Beginning::of_backup(file, key).with_context(|| format!("--restore={}", file.display()))
+    };
+    let backup = args
+        .restore
+        .as_ref()
+        .zip(args.secrets_key.as_ref())
+        .map(read)
+        .transpose()?;
+    crate::commands::run_command(Init { args: &args, backup }.run()).map(|()| ExitCode::SUCCESS)
 }
 
-impl Args {
-    async fn run(&self) -> Result<()> {
-        let machine = &self.machine;
-        checks::permission(machine)?;
-        self.authority.check()?;
-        self.secrets_key.as_deref().map(issuer::read_keys).transpose()?;
-        let read = |(file, key): (&PathBuf, &PathBuf)| {
-            Backup::read(file, key).with_context(|| format!("--restore={}", file.display()))
+impl Command for Init<'_> {
+    fn flags(&self) -> Result<Flags> {
+        let (machine, master) = (&self.args.machine, self.master()?);
+        let restored_from = private::read(&master.identity.file(RESTORED_FROM))?;
+        let is_restored = |backup: &Beginning| match &restored_from {
+            Some(position) => *position == backup.position,
+            // Release 0.6.0 was interrupted.
+            None => master.settings.get("initial_state").is_some(),
         };
-        let backup = self
-            .restore
-            .as_ref()
-            .zip(self.secrets_key.as_ref())
-            .map(read)
-            .transpose()?;
-        let (mut master, services) = (machine.service(Role::Master)?, machine.services(&Role::Master)?);
-        let is_new = self.needs_bootstrap(&master, backup.as_ref())?;
-        let address = machine.address(&services, &[])?;
-        checks::fitness(machine, &services, address)?;
-        let _lock = machine.lock()?;
-        if is_new {
-            self.prepare(&mut master, address, backup)?;
-        }
-        master.start().await?;
-        let session = Session::open(self.first_token(&master).await?, machine.timeout.0).await?;
-        join::install(machine, &session, address).await?;
-
-        let mut master = machine.service(Role::Master)?;
-        if let Some(bundle) = master
-            .identity
-            .bundle()?
-            .filter(|_| master.settings.get("join").is_none())
-        {
-            master.join_through(&bundle);
-            master.save_for_next_start()?;
-        }
-        private::remove(&master.work_dir().join(BACKUP_COPY))?;
-        tokens::print_join_commands(
-            &machine.identity(&Role::Operator).operator(CALL_TIMEOUT)?,
-            machine.kubernetes,
-        )
-        .await?;
-        say(&master.backup_advice()?);
-        Ok(())
+        let init = plan::Init {
+            is_restored: self.backup.as_ref().map(is_restored),
+            has_key: self.args.secrets_key.is_some(),
+            conflict: self.conflict(&master)?,
+        };
+        Ok(Flags {
+            init: Some(init),
+            ..machine.flags(Some(Role::Master))
+        })
     }
 
-    /// False if an earlier `init` or `join` has configured the master. Errors: that would overwrite something.
-    fn needs_bootstrap(&self, master: &Service<'_>, backup: Option<&Backup>) -> Result<bool> {
-        let Some(bundle) = master.identity.bundle()? else {
-            return checks::ownership(&self.machine, None).map(|()| true);
-        };
-        let is_configured = master.has_cluster() && master.settings.get("tls_dir") == master.identity.path().to_str();
-        if let Some(backup) = backup {
-            ensure!(
-                backup.authority.cluster_uid == bundle.cluster_uid,
-                "this machine belongs to another cluster than the backup"
-            );
-            if master.settings.get("initial_state").is_some() && master.has_data() {
-                return Ok(false);
-            }
-            ensure!(
-                !master.has_data() && !master.is_running()?,
-                "this machine has a master; to restore over it, stop it and move {} away",
-                master.data_dir().display()
-            );
-            return Ok(true);
+    fn expected_cluster(&self) -> Result<Trust> {
+        match &self.backup {
+            Some(backup) => Ok(cluster_of(&backup.authority)),
+            None => self.args.machine.own_cluster(),
         }
-        ensure!(
-            is_configured || bundle.identity.enrolled_at == 0,
-            "this machine has begun to join a cluster; repeat `mesoraft join`"
-        );
-        let name = master
-            .settings
-            .get("cluster")
-            .filter(|name| is_configured && self.cluster.as_ref().is_some_and(|it| it != name));
-        ensure!(
-            name.is_none(),
-            "this machine belongs to the cluster {}, which is never overwritten",
-            name.unwrap_or_default()
-        );
-        Ok(!is_configured)
     }
 
-    fn prepare(&self, master: &mut Service<'_>, address: Ipv4Addr, backup: Option<Backup>) -> Result<()> {
-        let given = self
-            .secrets_key
-            .as_ref()
-            .map(|file| user_file::read(file, user_file::Kind::SecretsKey))
-            .transpose()?;
-        let key = given
-            .or(private::read(&self.machine.etc("secrets.key"))?)
-            .unwrap_or_else(issuer::new_key_file);
+    /// Needs no credential, so a repeated `init` also recovers from the revocation of all operators.
+    async fn connect(&self, deadline: Instant) -> Result<Session> {
+        let (machine, master) = (&self.args.machine, self.master()?);
+        let (secret, mut token) = (rand::random(), Token::default());
+        (token.digest, token.role, token.uses_left) = (Token::digest_of(&secret), Role::Master, Some(1));
+        token.lifetime = machine.timeout.0.as_micros().try_into()?;
+        let changes = [Change::SetAuthority(authority_of(&master)?), Change::AddToken(token)];
+        let (keys, mut contacts) = (issuer::read_keys(master.key_file()?)?, Contacts::default());
+        contacts.known.extend(machine.own_master()?);
+        let own = master.identity.clone().with_masters(contacts.known.clone());
+        let attempt = async || issuer::bootstrap(&own.operator(BRIEF_TIMEOUT)?, &keys, &changes).await;
+        let trust = master.wait(deadline, attempt).await?;
+        Session::open(JoinToken::new(Role::Master, &trust, secret), &contacts, deadline).await
+    }
+
+    fn bootstrap(&self, source: Source, address: Ipv4Addr) -> Result<()> {
+        let (args, master) = (self.args, &mut self.master()?);
+        let known = match source {
+            Source::New => None,
+            Source::Backup => self.backup.clone(),
+            Source::Disk => Beginning::of_disk(master)?,
+        };
+        let key = self.given_key()?.or(private::read(&args.machine.etc("secrets.key"))?);
         master.create_directory(master.identity.path())?;
-        master.provide("secrets_key", "secrets.key", &key)?;
+        master.provide("secrets_key", "secrets.key", &key.unwrap_or_else(issuer::new_key_file))?;
         master.provide("acls", "master.acls.json", ACLS)?;
-        let keys = issuer::read_keys(master.key_file()?)?;
-        let Backup {
-            cluster,
-            authority,
-            node_id,
-        } = match backup {
-            Some(backup) => backup,
-            None => Backup {
+        let beginning = match known {
+            Some(known) => known,
+            None => Beginning {
                 cluster: "mesoraft".to_owned(),
-                authority: Arc::new(self.authority.create(&keys, None, None)?),
+                authority: Arc::new(
+                    args.authority
+                        .create(&issuer::read_keys(master.key_file()?)?, None, None)?,
+                ),
                 node_id: 1,
+                position: String::new(),
             },
         };
-        // A surviving master may know of a rotation after the backup.
-        let later = master
-            .identity
-            .bundle()?
-            .and_then(|it| it.authority)
-            .filter(|it| it.cluster_uid == authority.cluster_uid && it.version > authority.version);
-        let authority = later.unwrap_or(authority);
-
-        master.identity.discard_keys()?;
-        let (requests, secrets) = (
-            master.identity.requests(&Role::Master)?,
-            issuer::unseal(&keys, &authority)?,
-        );
-        let mut identity = Identity::of_machine(tls::pki::online::key_id(&requests.api)?, Role::Master, address);
-        identity.hosts.extend(join::hosts(master)?);
-        identity.node_id = Some(node_id);
-        let mut bundle = Bundle::new(&authority, &secrets, &identity);
-        bundle.certificates = Some(issuer::issue(&authority, &secrets, &identity, &requests)?);
-        bundle.masters = vec![format!("{address}:{}", master.advertised_port()?)];
-
-        if let Some(file) = &self.restore {
-            master.create_directory(&master.work_dir())?;
-            let copy = tempfile::NamedTempFile::new_in(master.work_dir())?;
-            std::io::copy(&mut File::open(file)?, &mut copy.as_file()).context("cannot copy the backup")?;
-            master.own(copy.path())?;
-            copy.persist(master.work_dir().join(BACKUP_COPY))?.sync_all()?;
-            master
-                .settings
-                .set("initial_state", master.work_dir().join(BACKUP_COPY).display());
+        let mut bundle = issue_first_identity(master, &beginning, address)?;
+        if let Some(file) = &args.restore {
+            copy_backup(master, file)?;
+            private::replace(&master.identity.file(RESTORED_FROM), &beginning.position)?;
         }
         let (raft_address, settings) = (format!("{address}:{}", master.raft_port()?), &mut master.settings);
-        self.cluster.iter().for_each(|name| settings.set("cluster", name));
-        settings.set_default("cluster", cluster);
-        settings.set("node_id", node_id);
+        args.cluster.iter().for_each(|name| settings.set("cluster", name));
+        settings.set_default("cluster", beginning.cluster);
+        settings.set("node_id", beginning.node_id);
         settings.unset("join");
-        settings.set(
-            "initial_cluster",
-            format!("{node_id}={}", settings.get("raft_advertise").unwrap_or(&raft_address)),
-        );
+        let own = settings.get("raft_advertise").unwrap_or(&raft_address).to_owned();
+        settings.set("initial_cluster", format!("{}={own}", beginning.node_id));
         for realm in [
             "agents",
             "frameworks",
@@ -237,28 +209,134 @@ impl Args {
         ] {
             settings.set(&format!("authenticate_{realm}"), true);
         }
+        if let Some(owner) = master
+            .data()
+            .owner()?
+            .filter(|it| source == Source::Disk && !it.bundle.voters.is_empty())
+        {
+            bundle.masters.extend(owner.bundle.masters);
+            bundle.voters = owner.bundle.voters;
+            master.join_through(&bundle);
+        }
         master.configure(address, &bundle, &Admission::default())
     }
+}
 
-    /// Needs no credential, so a repeated `init` also recovers from the revocation of all operators.
-    async fn first_token(&self, master: &Service<'_>) -> Result<JoinToken> {
-        let (secret, mut token) = (rand::random(), Token::default());
-        (token.digest, token.role, token.uses_left) = (Token::digest_of(&secret), Role::Master, Some(1));
-        token.lifetime = self.machine.timeout.0.as_micros().try_into()?;
-        let authority = master
-            .identity
-            .bundle()?
-            .and_then(|it| it.authority)
-            .context("the master's identity has no authority")?;
-        let (keys, changes) = (
-            issuer::read_keys(master.key_file()?)?,
-            [Change::SetAuthority(authority), Change::AddToken(token)],
-        );
-        let attempt = async || issuer::bootstrap(&master.identity.operator(CALL_TIMEOUT)?, &keys, &changes).await;
-        Ok(JoinToken::new(
-            Role::Master,
-            &master.wait(Instant::now() + self.machine.timeout.0, attempt).await?,
-            secret,
-        ))
+impl Init<'_> {
+    fn master(&self) -> Result<Service<'_>> {
+        self.args.machine.service(Role::Master)
     }
+
+    async fn run(&self) -> Result<()> {
+        let machine = &self.args.machine;
+        let _lock = converge(self, machine).await?;
+        let mut master = self.master()?;
+        if master.settings.get("join").is_none() {
+            master.join_through(&master.identity.require_bundle()?);
+            master.save_for_next_start()?;
+        }
+        private::remove(&master.work_dir().join(BACKUP_COPY))?;
+        self.change_names(&master).await?;
+        tokens::print_join_commands(
+            &machine.identity(&Role::Operator).operator(CALL_TIMEOUT)?,
+            machine.kubernetes,
+        )
+        .await?;
+        say(&master.backup_advice()?);
+        Ok(())
+    }
+
+    fn given_key(&self) -> Result<Option<String>> {
+        let read = |file| user_file::read(file, user_file::Kind::SecretsKey);
+        Ok(self.args.secrets_key.as_ref().map(read).transpose()?)
+    }
+
+    /// Why a flag cannot apply to the cluster that the machine has.
+    fn conflict(&self, master: &Service<'_>) -> Result<Option<String>> {
+        let (args, on_disk) = (self.args, Beginning::of_disk(master)?);
+        let name = master
+            .settings
+            .get("cluster")
+            .or(on_disk.as_ref().map(|it| &*it.cluster));
+        let installed = master.identity.bundle()?.and_then(|it| it.authority);
+        let authority = installed.or(on_disk.as_ref().map(|it| it.authority.clone()));
+        let Some(authority) = authority.filter(|_| self.backup.is_none()) else {
+            return Ok(None);
+        };
+        let keys = args.secrets_key.as_deref().map(issuer::read_keys).transpose()?;
+        Ok(
+            if let Some(name) = name.filter(|name| args.cluster.as_ref().is_some_and(|it| it != name)) {
+                Some(format!(
+                    "this machine belongs to the cluster {name}, which is never overwritten"
+                ))
+            } else if args.authority.change_lifetime_of(&authority) {
+                Some("--certificate_lifetime cannot change once the cluster exists; omit it".to_owned())
+            } else if keys.is_some_and(|keys| issuer::unseal(&keys, &authority).is_err()) {
+                Some("--secrets_key is not the key of this machine's cluster; docs/security/secrets.md says how to change that".to_owned())
+            } else {
+                None
+            },
+        )
+    }
+
+    /// The other masters renew their certificates with their next refresh.
+    async fn change_names(&self, master: &Service<'_>) -> Result<()> {
+        let (names, mut authority) = (&self.args.authority.names, Authority::clone(&*authority_of(master)?));
+        if names.is_empty() || *names == authority.names {
+            return Ok(());
+        }
+        authority.names.clone_from(names);
+        authority.version += 1;
+        let (keys, masters) = (
+            issuer::read_keys(master.key_file()?)?,
+            master.identity.operator(CALL_TIMEOUT)?,
+        );
+        issuer::bootstrap(&masters, &keys, &[Change::SetAuthority(Arc::new(authority))]).await?;
+        master.identity.refresh(None, CALL_TIMEOUT).await?;
+        ensure!(
+            authority_of(master)?.names == *names,
+            "the authority has changed meanwhile; repeat this command"
+        );
+        Ok(())
+    }
+}
+
+fn authority_of(master: &Service<'_>) -> Result<Arc<Authority>> {
+    let bundle = master.identity.require_bundle()?;
+    bundle.authority.context("the master's identity has no authority")
+}
+
+/// It serves until the master has joined like any other.
+fn issue_first_identity(master: &Service<'_>, beginning: &Beginning, address: Ipv4Addr) -> Result<Bundle> {
+    // A surviving master may know of a rotation after the backup.
+    let own = master.identity.bundle()?.and_then(|it| it.authority);
+    let is_later = |it: &Arc<Authority>| {
+        it.cluster_uid == beginning.authority.cluster_uid && it.version > beginning.authority.version
+    };
+    let authority = own.filter(is_later).unwrap_or_else(|| beginning.authority.clone());
+    let (secrets, hosts) = (
+        issuer::unseal(&issuer::read_keys(master.key_file()?)?, &authority)?,
+        master.hosts(address)?,
+    );
+    master.identity.discard()?;
+    let requests = master.identity.requests(&Role::Master)?;
+    let mut identity = Identity::of_machine(tls::pki::online::key_id(&requests.api)?, Role::Master, address);
+    identity.hosts.extend(hosts);
+    identity.node_id = Some(beginning.node_id);
+    let mut bundle = Bundle::new(&authority, &secrets, &identity);
+    bundle.certificates = Some(issuer::issue(&authority, &secrets, &identity, &requests)?);
+    bundle.masters = vec![format!("{address}:{}", master.advertised_port()?)];
+    Ok(bundle)
+}
+
+fn copy_backup(master: &mut Service<'_>, file: &Path) -> Result<()> {
+    master.create_directory(&master.work_dir())?;
+    let copy = tempfile::NamedTempFile::new_in(master.work_dir())?;
+    std::io::copy(&mut File::open(file)?, &mut copy.as_file()).context("cannot copy the backup")?;
+    master.own(copy.path())?;
+    copy.persist(master.work_dir().join(BACKUP_COPY))?.sync_all()?;
+    master
+        .settings
+        .set("initial_state", master.work_dir().join(BACKUP_COPY).display());
+    Ok(())
 }

@@ -5,187 +5,158 @@ use std::net::Ipv4Addr;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result, bail};
 use credentials::{ExposeSecret, SecretString};
-use enrollment::{Call, Join, JoinToken, Role, SECOND};
+use enrollment::{JoinToken, Role, Trust};
 use tokio::time::Instant;
 
-use super::checks;
+use super::converge::{Command, converge};
 use super::machine::Machine;
-use super::service::Service;
+use super::plan::{Flags, Source};
 use crate::flags::config_file;
-use crate::identity::joining::Session;
-use crate::identity::renewal::BRIEF_TIMEOUT;
-use crate::identity::{IdentityDir, now};
-use crate::output::say;
-use crate::private;
+use crate::identity::IdentityDir;
+use crate::identity::joining::{Contacts, Session, deadline_after};
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {
-    /// Token from `mesoraft init` or `mesoraft tokens create`
-    #[arg(required_unless_present = "token_file", value_parser = |text: &str| Ok::<_, Infallible>(SecretString::from(text)))]
+    /// Token from `mesoraft init` or `mesoraft tokens create`. A machine or client that has joined needs none
+    #[arg(value_parser = |text: &str| Ok::<_, Infallible>(SecretString::from(text)))]
     token: Option<SecretString>,
     /// File with the token, which keeps it out of the process list
     #[arg(long = "token_file", value_name = "FILE", conflicts_with = "token")]
     token_file: Option<PathBuf>,
     /// Only write the identity into this directory, and configure no service [default for clients: ~/.config/mesoraft]
-    #[arg(long = "dir", value_name = "DIR", conflicts_with_all = ["root", "kubernetes", "agent"])]
+    #[arg(long = "dir", value_name = "DIR", conflicts_with_all = ["root", "kubernetes", "agent", "spare"])]
     dir: Option<PathBuf>,
+    /// Reach the masters at these addresses, such as a tunnel's, instead of the token's. A client keeps using a tunnel
+    #[arg(long = "master", value_name = "MASTERS", value_delimiter = ',')]
+    master: Vec<String>,
+    /// Make the master a spare, which votes only in place of a voter that has failed
+    #[arg(long = "spare")]
+    spare: bool,
     #[command(flatten)]
     machine: Machine,
 }
 
-pub(crate) fn main(args: Args) -> Result<ExitCode> {
+struct Join {
+    token: Option<JoinToken>,
+    contacts: Contacts,
+    machine: Machine,
+}
+
+pub(crate) fn main(mut args: Args) -> Result<ExitCode> {
     let text = match (&args.token_file, &args.token) {
-        (Some(file), _) => user_file::read(file, user_file::Kind::FlagValue)
-            .with_context(|| format!("--token_file={}", file.display()))?,
-        (None, token) => token
-            .as_ref()
-            .map(|it| it.expose_secret().to_owned())
-            .unwrap_or_default(),
+        (Some(file), _) => Some(
+            user_file::read(file, user_file::Kind::FlagValue)
+                .with_context(|| format!("--token_file={}", file.display()))?,
+        ),
+        (None, token) => token.as_ref().map(|it| it.expose_secret().to_owned()),
     };
-    let token = JoinToken::parse(&text).map_err(anyhow::Error::msg)?;
+    let token = text
+        .map(|it| JoinToken::parse(&it))
+        .transpose()
+        .map_err(anyhow::Error::msg)?;
+    args.machine.spare = args.spare;
+    let mut join = Join {
+        token,
+        contacts: Contacts::default(),
+        machine: args.machine,
+    };
+    join.contacts.given = args.master;
+    let is_machine = match &join.token {
+        Some(token) => token.role.is_service(),
+        None => join.machine.any_identity().is_some(),
+    };
     crate::commands::run_command(async {
-        match token.role.is_service() && args.dir.is_none() {
-            true => join_machine(&args.machine, token).await,
-            false => join_directory(args, token).await,
+        if !is_machine || args.dir.is_some() {
+            return join.into_directory(args.dir).await;
         }
+        join.contacts.known = join.machine.known_masters()?;
+        converge(&join, &join.machine).await.map(drop)
     })?;
     Ok(ExitCode::SUCCESS)
 }
 
-async fn join_directory(Args { dir, machine, .. }: Args, token: JoinToken) -> Result<()> {
-    let directory = dir
-        .or_else(|| config_file::user_directory(|name| std::env::var(name).ok()))
-        .context("HOME is not set; use --dir")?;
-    tls::pki::check_hosts(&machine.hosts).context("--hosts")?;
-    let (session, mut join) = (Session::open(token, machine.timeout.0).await?, Join::default());
-    join.address = session
-        .token
-        .role
-        .is_service()
-        .then(|| machine.address(&[], &session.trust.masters))
-        .transpose()?;
-    join.hosts = machine.hosts;
-    session.enroll_into(&IdentityDir::new(directory), join).await
-}
-
-async fn join_machine(machine: &Machine, token: JoinToken) -> Result<()> {
-    checks::permission(machine)?;
-    let session = Session::open(token, machine.timeout.0).await?;
-    checks::ownership(machine, Some(&session))?;
-    let services = machine.services(&session.token.role)?;
-    let address = machine.address(&services, &session.trust.masters)?;
-    checks::fitness(machine, &services, address)?;
-    let _lock = machine.lock()?;
-    install(machine, &session, address).await
-}
-
-/// The further names under which a master is reached.
-pub(super) fn hosts(master: &Service<'_>) -> Result<Vec<String>> {
-    let own_entry = format!("{}=", master.settings.get("node_id").unwrap_or("1"));
-    let initial = master
-        .settings
-        .get("initial_cluster")
-        .and_then(|it| it.split(',').find_map(|it| it.trim().strip_prefix(&own_entry)));
-    let raft = master
-        .settings
-        .get("raft_advertise")
-        .or(initial)
-        .map(seams::address::host);
-    let hosts = Vec::from_iter(
-        master
-            .settings
-            .get("hostname")
-            .into_iter()
-            .chain(raft)
-            .map(str::to_owned)
-            .chain(master.machine.hosts.clone()),
-    );
-    tls::pki::check_hosts(&hosts)?;
-    Ok(hosts)
-}
-
-/// Gets the identities of a checked and locked machine, and brings up its services.
-pub(super) async fn install(machine: &Machine, session: &Session, address: Ipv4Addr) -> Result<()> {
-    let (services, mut join) = (machine.services(&session.token.role)?, Join::default());
-    services
-        .iter()
-        .try_for_each(|it| it.create_directory(it.identity.path()))?;
-    let mut holders = Vec::from_iter(services.iter().map(|it| (it.role.clone(), it.identity.clone())));
-    join.address = Some(address);
-    if let Some(master) = services.iter().find(|it| it.role == Role::Master) {
-        join.hosts = hosts(master)?;
-        join.node_id = master
-            .has_data()
-            .then_some(master.settings.parsed("node_id")?.unwrap_or(1));
-        let operator = machine.identity(&Role::Operator);
-        private::create_directory(operator.path())?;
-        holders.push((Role::Operator, operator));
-    }
-    let admission = session
-        .enroll(join, &holders, async |role| retire(machine, role).await)
-        .await?;
-    for ((role, directory), bundle) in holders.iter().zip(&admission.bundles) {
-        match role.is_service() {
-            true => machine.service(role.clone())?.configure(address, bundle, &admission)?,
-            false => directory.install(bundle)?,
+impl Join {
+    async fn open(&self, own: &IdentityDir, contacts: &Contacts, deadline: Instant) -> Result<Session> {
+        match &self.token {
+            Some(token) => Session::open(token.clone(), contacts, deadline).await,
+            None => Session::resume(own, contacts, deadline).await,
         }
     }
-    for service in machine.services(&session.token.role)? {
-        service.start().await?;
-        await_readiness(&service, address, session.deadline).await?;
-    }
-    let operator = machine.identity(&Role::Operator);
-    if operator.has_identity() && !machine.is_system() {
-        say(&format!(
-            "commands need MESORAFT_CONFIG={}",
-            operator.file("config.toml").display()
-        ));
-    }
-    Ok(())
-}
 
-/// A removed member returns with a new node id, which needs an empty directory.
-async fn retire(machine: &Machine, role: &Role) -> Result<()> {
-    let master = machine.service(Role::Master)?;
-    if *role == Role::Master && master.has_data() {
-        master.stop().await?;
-        let kept = master.data_dir().with_extension(format!("removed-{}", now() / SECOND));
-        std::fs::rename(master.data_dir(), &kept)
-            .with_context(|| format!("cannot move {}", master.data_dir().display()))?;
-        say(&format!(
-            "this master is no longer a member; its old data is now in {}",
-            kept.display()
-        ));
-    }
-    Ok(())
-}
-
-async fn await_readiness(service: &Service<'_>, address: Ipv4Addr, deadline: Instant) -> Result<()> {
-    let (masters, port) = (service.identity.operator(BRIEF_TIMEOUT)?, service.advertised_port()?);
-    let own = format!("{address}:{port}");
-    let votes = ["learner", "spare"]
-        .iter()
-        .all(|flag| matches!(service.settings.get(flag), None | Some("false")));
-    let probe = async || {
-        masters.get_from(&own, "/health").await?;
-        if service.role == Role::Agent {
-            ensure!(
-                masters.enrollment::<bool>(&Call::IsAdmitted(port)).await??,
-                "it has not registered"
-            );
-        } else if service.role == Role::Master && votes {
-            service.identity.refresh(None, BRIEF_TIMEOUT).await?;
-            let is_voter = service
-                .identity
-                .bundle()?
-                .is_some_and(|it| it.identity.node_id.is_some_and(|id| it.voters.contains_key(&id)));
-            ensure!(is_voter, "it is not a voter yet");
+    async fn into_directory(mut self, dir: Option<PathBuf>) -> Result<()> {
+        let directory = dir
+            .or_else(|| config_file::user_directory(|name| std::env::var(name).ok()))
+            .context("HOME is not set; use --dir")?;
+        let (directory, machine) = (IdentityDir::new(directory), &self.machine);
+        let own = directory.bundle()?;
+        let role = self
+            .token
+            .as_ref()
+            .map(|it| &it.role)
+            .or(own.as_ref().map(|it| &it.identity.role));
+        let role = role.context("a token is needed; get one with `mesoraft tokens create`")?;
+        let needless = [
+            ("--hosts", !machine.hosts.is_empty() && *role != Role::Master),
+            ("--ip", machine.ip.is_some() && !role.is_service()),
+            ("--root", !machine.is_system()),
+            ("--agent", machine.agent.is_some()),
+            ("--kubernetes", machine.kubernetes),
+            ("--spare", machine.spare),
+        ];
+        if let Some((flag, _)) = needless.iter().find(|it| it.1) {
+            bail!("{flag} does not apply to the role {}", role.name());
         }
-        Ok(())
-    };
-    service.wait(deadline, probe).await?;
-    say(&format!("{} is ready at {own}", service.unit()));
-    Ok(())
+        tls::pki::check_hosts(&machine.hosts).context("--hosts")?;
+        if let Some(own) = &own {
+            self.contacts.known.clone_from(&own.masters);
+            if self.contacts.given.is_empty() {
+                self.contacts.given.clone_from(&own.gateways);
+            }
+        }
+        let session = self
+            .open(&directory, &self.contacts, deadline_after(machine.timeout.0)?)
+            .await?;
+        let (mut join, former) = (session.request(), own.as_ref().map(|it| &it.identity));
+        if role.is_service() {
+            let address = machine.ip.or(former.and_then(|it| it.address));
+            join.address = Some(address.map_or_else(|| super::machine::detect_address(&session.trust.masters), Ok)?);
+        }
+        join.hosts = match former.filter(|_| machine.hosts.is_empty()) {
+            Some(former) => Vec::from_iter(
+                former
+                    .hosts
+                    .iter()
+                    .filter(|it| it.parse().ok() != former.address)
+                    .cloned(),
+            ),
+            None => machine.hosts.clone(),
+        };
+        session.enroll_into(role, &directory, join).await
+    }
+}
+
+impl Command for Join {
+    fn flags(&self) -> Result<Flags> {
+        Ok(self.machine.flags(self.token.as_ref().map(|it| it.role.clone())))
+    }
+
+    fn expected_cluster(&self) -> Result<Trust> {
+        self.machine.own_cluster()
+    }
+
+    async fn connect(&self, deadline: Instant) -> Result<Session> {
+        let own = self
+            .machine
+            .any_identity()
+            .unwrap_or_else(|| self.machine.identity(&Role::Agent));
+        let mut contacts = self.contacts.clone();
+        contacts.known.extend(self.machine.own_master()?);
+        self.open(&own, &contacts, deadline).await
+    }
+
+    fn bootstrap(&self, _: Source, _: Ipv4Addr) -> Result<()> {
+        bail!("only `mesoraft init` bootstraps a cluster")
+    }
 }

@@ -1,14 +1,17 @@
 //! The machine that is being installed: its directories, its address and its services.
 
+use std::collections::BTreeSet;
 use std::fs::{self, File, Permissions};
-use std::net::{IpAddr, Ipv4Addr, UdpSocket};
+use std::io::ErrorKind;
+use std::net::{IpAddr, Ipv4Addr, TcpListener, UdpSocket};
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context, Result, ensure};
-use enrollment::Role;
+use anyhow::{Context, Result, bail, ensure};
+use enrollment::{Authority, Role, Trust};
 use nix::net::if_::InterfaceFlags;
 
+use super::plan::Flags;
 use super::service::Service;
 use crate::duration::MesosDuration;
 use crate::identity::IdentityDir;
@@ -20,16 +23,19 @@ const LOCAL_INTERFACES: [&str; 7] = ["docker", "br-", "cni", "flannel", "veth", 
 pub(super) struct Machine {
     /// IPv4 address at which the other machines reach this one [default: detected]
     #[arg(long = "ip", value_name = "IP")]
-    ip: Option<Ipv4Addr>,
+    pub(super) ip: Option<Ipv4Addr>,
     /// Further DNS names and addresses for this master's certificates
     #[arg(long = "hosts", value_name = "HOSTS", value_delimiter = ',')]
     pub(super) hosts: Vec<String>,
     /// Run an agent beside the master [default: true, unless this machine has joined without one]
     #[arg(long = "agent", value_name = "BOOL")]
-    agent: Option<bool>,
+    pub(super) agent: Option<bool>,
     /// Prepare for `mesoraft kubernetes create`: a master gets a manager and the ZooKeeper store, an agent can become a node
     #[arg(long = "kubernetes")]
     pub(super) kubernetes: bool,
+    /// `join --spare`.
+    #[arg(skip)]
+    pub(super) spare: bool,
     /// Keep etc/ and var/ below this directory, and start the services without systemd
     #[arg(long = "root", value_name = "DIR", default_value = "/", value_parser = |text: &str| std::path::absolute(text))]
     root: PathBuf,
@@ -39,6 +45,30 @@ pub(super) struct Machine {
 }
 
 impl Machine {
+    /// For a command that installs nothing.
+    pub(super) fn at(root: PathBuf, timeout: MesosDuration) -> Machine {
+        Machine {
+            ip: None,
+            hosts: Vec::new(),
+            agent: None,
+            kubernetes: false,
+            spare: false,
+            root,
+            timeout,
+        }
+    }
+
+    pub(super) fn flags(&self, token: Option<Role>) -> Flags {
+        Flags {
+            token,
+            init: None,
+            agent: self.agent,
+            kubernetes: self.kubernetes,
+            spare: self.spare,
+            has_hosts: !self.hosts.is_empty(),
+        }
+    }
+
     pub(super) fn path(&self, relative: &str) -> PathBuf {
         self.root.join(relative)
     }
@@ -63,64 +93,100 @@ impl Machine {
         Service::read(self, role)
     }
 
-    /// Those for a token of this role, in the order of starting. A repeated join keeps what the machine has.
-    pub(super) fn services(&self, token: &Role) -> Result<Vec<Service<'_>>> {
-        let is_master = *token == Role::Master;
-        let adds_agent = self
-            .agent
-            .unwrap_or_else(|| !self.identity(&Role::Operator).has_identity());
-        let wanted = [
-            (Role::Master, is_master),
-            (Role::Agent, adds_agent || !is_master),
-            (Role::Manager, is_master && self.kubernetes),
-        ];
-        let roles = wanted
-            .into_iter()
-            .filter(|(role, is_wanted)| *is_wanted || self.identity(role).has_identity());
-        roles.map(|(role, _)| self.service(role)).collect()
+    /// The master's, or else the agent's.
+    pub(super) fn any_identity(&self) -> Option<IdentityDir> {
+        let mut directories = [Role::Master, Role::Agent].into_iter().map(|it| self.identity(&it));
+        directories.find(IdentityDir::has_identity)
     }
 
-    /// The first change. The result keeps a second `init` or `join` out.
+    /// As its identity lists them.
+    pub(super) fn known_masters(&self) -> Result<Vec<String>> {
+        let bundle = self.any_identity().map(|it| it.require_bundle()).transpose()?;
+        Ok(bundle.map(|it| it.masters).unwrap_or_default())
+    }
+
+    /// Where its master is, or is about to move to. That may be the only one.
+    pub(super) fn own_master(&self) -> Result<Option<String>> {
+        let master = self.service(Role::Master)?;
+        let (address, port) = (self.ip.or(master.advertised_ip()?), master.advertised_port()?);
+        Ok(address
+            .filter(|_| master.is_configured())
+            .map(|it| format!("{it}:{port}")))
+    }
+
+    /// That of its master's identity or data; empty if it has neither.
+    pub(super) fn own_cluster(&self) -> Result<Trust> {
+        let master = self.service(Role::Master)?;
+        let owner = master.data().owner()?.filter(|_| master.has_data());
+        let bundle = master.identity.bundle()?.or(owner.map(|it| it.bundle));
+        Ok(bundle
+            .and_then(|it| it.authority)
+            .map(|it| cluster_of(&it))
+            .unwrap_or_default())
+    }
+
+    /// The first change. The result keeps a second command out.
     pub(super) fn lock(&self) -> Result<File> {
         let directory = self.etc("identity");
         create_public(&directory)?;
         let lock = File::open(directory)?;
         lock.try_lock()
             .ok()
-            .context("another `mesoraft init` or `mesoraft join` is running on this machine")?;
+            .context("another `mesoraft init`, `join` or `leave` is running on this machine")?;
         Ok(lock)
     }
 
-    /// From the services' identities and settings, `--ip`, the route to one of `masters`, or the interfaces.
-    pub(super) fn address(&self, services: &[Service<'_>], masters: &[String]) -> Result<Ipv4Addr> {
-        let mut chosen = self.ip;
-        for service in services {
-            let advertised = service
-                .settings
-                .parsed("advertise_ip")?
-                .or(service.settings.parsed("ip")?);
+    /// From `--ip`, the services' settings and identities, the route to one of `masters`, or the interfaces.
+    pub(super) fn address(&self, masters: &[String]) -> Result<Ipv4Addr> {
+        if let Some(address) = self.ip {
+            ensure!(
+                !address.is_unspecified(),
+                "--ip must be an address that the other machines can reach"
+            );
+            return Ok(address);
+        }
+        // An address that the operator has edited wins over the others.
+        let (mut edited, mut kept) = (BTreeSet::new(), BTreeSet::new());
+        for role in [Role::Master, Role::Agent, Role::Manager] {
+            let service = self.service(role)?;
             let enrolled = service.identity.bundle()?.and_then(|it| it.identity.address);
-            for known in enrolled
-                .into_iter()
-                .chain(advertised.filter(|it: &Ipv4Addr| !it.is_unspecified()))
-            {
-                let chosen = *chosen.get_or_insert(known);
-                ensure!(
-                    chosen == known,
-                    "this machine's {} has the address {known}, not {chosen}",
-                    service.role.name()
-                );
+            match service.advertised_ip()? {
+                Some(lost) if enrolled.is_some() && !service.can_listen()? => {
+                    // An address may come up late, and a master's is known to many.
+                    ensure!(
+                        !self.identity(&Role::Master).has_identity(),
+                        "{lost} is not an address of this machine now; if it has a new one, name that with --ip"
+                    );
+                }
+                Some(address) if Some(address) != enrolled => drop(edited.insert(address)),
+                _ => kept.extend(enrolled),
             }
         }
-        let address = chosen
-            .or_else(|| masters.iter().find_map(|it| source_towards(it)))
-            .map_or_else(choose_interface, Ok)?;
-        ensure!(
-            !address.is_unspecified(),
-            "--ip must be an address that the other machines can reach"
-        );
-        Ok(address)
+        match Vec::from_iter(if edited.is_empty() { kept } else { edited })[..] {
+            [] => detect_address(masters),
+            [address] => Ok(address),
+            ref several => bail!("this machine's services have the addresses {several:?}; choose one with --ip"),
+        }
     }
+}
+
+pub(super) fn cluster_of(authority: &Authority) -> Trust {
+    let mut trust = Trust::default();
+    trust.cluster_uid.clone_from(&authority.cluster_uid);
+    trust.roots = authority.roots.iter().map(|it| it.api.clone()).collect();
+    trust
+}
+
+/// From the route to one of `masters`, or the interfaces.
+pub(super) fn detect_address(masters: &[String]) -> Result<Ipv4Addr> {
+    masters
+        .iter()
+        .find_map(|it| source_towards(it))
+        .map_or_else(choose_interface, Ok)
+}
+
+pub(super) fn is_local(address: Ipv4Addr) -> bool {
+    !TcpListener::bind((address, 0)).is_err_and(|error| error.kind() == ErrorKind::AddrNotAvailable)
 }
 
 /// The services' users have to pass through it, whatever the umask.

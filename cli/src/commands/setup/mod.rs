@@ -1,12 +1,18 @@
-//! `mesoraft init` and `mesoraft join`. They write the settings that an operator could write, and start the services.
+//! `mesoraft init`, `join` and `leave`. They write the settings that an operator could write, and start or stop the services.
 //!
-//! Every step looks at what is there, so that both can be repeated after any interruption.
+//! `survey` reads the machine and asks the cluster, `plan` decides, and `converge` takes the steps. Every step looks at what is
+//! there, so that each command can be repeated after any interruption.
 
 mod checks;
 mod configure;
+mod converge;
 mod defaults;
 pub(crate) mod init;
 pub(crate) mod join;
+pub(crate) mod leave;
 mod machine;
+mod plan;
+mod removal;
 mod service;
 mod settings;
+mod survey;

@@ -2,26 +2,28 @@
 
 use std::fs::{File, Permissions};
 use std::io::Write;
+use std::net::Ipv4Addr;
 use std::os::unix::fs::PermissionsExt;
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
-use anyhow::{Context, Result, bail, ensure};
+use anyhow::{Context, Result, ensure};
 use enrollment::Role;
 use nix::sys::signal::Signal;
 use nix::unistd::User;
 use tokio::time::{Instant, sleep};
 
-use super::machine::{Machine, create_public};
+use super::machine::{Machine, create_public, is_local};
 use super::settings::Settings;
 use crate::commands::master::LOG_DIRECTORY;
 use crate::identity::IdentityDir;
+use crate::identity::owner::DataDir;
 use crate::output::{complain, say};
 use crate::{private, process};
 
-const STOP_TIMEOUT: Duration = Duration::from_secs(90);
+pub(super) const STOP_TIMEOUT: Duration = Duration::from_secs(90);
 const NOTICE_INTERVAL: Duration = Duration::from_secs(30);
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
@@ -81,6 +83,39 @@ impl<'a> Service<'a> {
         } else {
             "meta"
         })
+    }
+
+    pub(super) fn data(&self) -> DataDir {
+        let data = DataDir::new(self.work_dir(), &self.role);
+        match self.settings.get("cluster").filter(|_| self.role == Role::Master) {
+            Some(cluster) => data.with_settings(cluster, self.is_set("learner"), self.is_set("spare")),
+            None => data,
+        }
+    }
+
+    pub(super) fn is_set(&self, switch: &str) -> bool {
+        !matches!(self.settings.get(switch), None | Some("false" | "0"))
+    }
+
+    /// Whether its settings use its identity.
+    pub(super) fn is_configured(&self) -> bool {
+        self.settings.get("tls_dir") == self.identity.path().to_str()
+            && (self.role != Role::Master || self.has_cluster())
+    }
+
+    pub(super) fn advertised_ip(&self) -> Result<Option<Ipv4Addr>> {
+        let address = self.settings.parsed("advertise_ip")?.or(self.settings.parsed("ip")?);
+        Ok(address.filter(|it: &Ipv4Addr| !it.is_unspecified()))
+    }
+
+    /// At which this machine reaches it.
+    pub(super) fn listen_ip(&self) -> Result<Ipv4Addr> {
+        let address = self.settings.parsed("ip")?.filter(|it: &Ipv4Addr| !it.is_unspecified());
+        Ok(address.unwrap_or(Ipv4Addr::LOCALHOST))
+    }
+
+    pub(super) fn can_listen(&self) -> Result<bool> {
+        self.listen_ip().map(is_local)
     }
 
     pub(super) fn has_data(&self) -> bool {
@@ -227,12 +262,26 @@ impl<'a> Service<'a> {
             private::file().append(true).open(self.log_file())?,
             Command::new("/bin/sh"),
         );
+        command
+            .args(["-c", LAUNCHER])
+            .args([self.pid_file(), std::env::current_exe()?]);
+        self.complete(&mut command)?;
+        let mut pid_file = File::create(self.pid_file())?;
+        pid_file.set_permissions(Permissions::from_mode(0o644))?;
+        let child = command
+            .stdin(Stdio::piped())
+            .stdout(log.try_clone()?)
+            .stderr(log)
+            .spawn()?;
+        Ok(pid_file.write_all(format!("{}\n", child.id()).as_bytes())?)
+    }
+
+    /// Adds the arguments, the settings and the user.
+    pub(super) fn complete(&self, command: &mut Command) -> Result<()> {
         // Variables that are meant for client commands would become its settings.
         let inherited = std::env::vars_os().filter(|(name, _)| !name.to_string_lossy().starts_with("MESOS_"));
         let variables = self.settings.variables();
         command
-            .args(["-c", LAUNCHER])
-            .args([self.pid_file(), std::env::current_exe()?])
             .args(self.role.name().split('-'))
             .args(variables.get("OPTIONS").iter().flat_map(|it| it.split_whitespace()));
         command
@@ -244,14 +293,7 @@ impl<'a> Service<'a> {
         if let Some(user) = self.user()? {
             command.uid(user.uid.as_raw()).gid(user.gid.as_raw());
         }
-        let mut pid_file = File::create(self.pid_file())?;
-        pid_file.set_permissions(Permissions::from_mode(0o644))?;
-        let child = command
-            .stdin(Stdio::piped())
-            .stdout(log.try_clone()?)
-            .stderr(log)
-            .spawn()?;
-        Ok(pid_file.write_all(format!("{}\n", child.id()).as_bytes())?)
+        Ok(())
     }
 
     fn failure(&self, what: &str) -> String {
@@ -266,9 +308,9 @@ impl<'a> Service<'a> {
         let mut notice_at = Instant::now() + NOTICE_INTERVAL;
         loop {
             match attempt().await {
-                Err(_) if !self.is_running()? => bail!(self.failure("has stopped")),
+                Err(error) if !self.is_running()? => return Err(error.context(self.failure("has stopped"))),
                 Err(error) if Instant::now() > deadline => return Err(error.context(self.failure("is not ready"))),
-                Err(error) if !error.is::<enrollment::Denial>() => {
+                Err(error) if error.downcast_ref().is_none_or(enrollment::Denial::is_temporary) => {
                     if Instant::now() > notice_at {
                         complain(&self.failure(&format!("is not ready yet ({error:#})")));
                         notice_at += NOTICE_INTERVAL;
