@@ -11,7 +11,8 @@ fn agents_that_swap_their_addresses_keep_their_identities_ids_and_tasks() -> Res
         on 3 join $(token agent --uses=1)
         before="$(agent_id 2) $(agent_id 3) $(identity_id 2 agent) $(identity_id 3 agent)"
         cp -r $(identity 2 agent) former
-        stop 2 agent; stop 3 agent
+        # A new leader keeps agents that have not returned for ten minutes.
+        stop 2 agent; stop 3 agent; stop 1 master; start 1 master
         readdress 2 agent 3; readdress 3 agent 2
         start 2 agent; start 3 agent
         eventually has_agents 2
@@ -126,4 +127,17 @@ fn a_restore_returns_a_reused_address_to_its_last_holder_and_revives_no_used_tok
         test $(pid 1 master) = $before
         has_agents 2"#,
     ])
+}
+
+#[test]
+fn a_kubernetes_manager_moves_and_leaves_with_its_master() -> Result<()> {
+    run(&[r#"on 1 init --agent=false --kubernetes
+        own=$(identity_id 1 kubernetes-manager)
+        mesoraft join --root=1 --ip=$NET.11 --timeout=2mins
+        test $(identity_id 1 kubernetes-manager) = $own
+        https 11:5060/health --fail
+        eventually "mesoraft kubernetes list | grep $NET.11"
+        process=$(pid 1 kubernetes-manager)
+        mesoraft leave --root=1 --force
+        is_gone $process; test -s 1/etc/mesoraft/manager.key.removed-*"#])
 }

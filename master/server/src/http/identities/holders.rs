@@ -21,7 +21,11 @@ impl Handler<'_> {
         let (authority, secrets) = self.context.authentication.identities.authority()?;
         let directory = self.directory();
         match directory.proven_by(&secrets, &claimed, secret) {
-            Some(known) => self.limits.watches.note_refresh(known),
+            // From elsewhere, it is about to move.
+            Some(known) if known.address.is_some_and(|it| self.request.peer.ip() == it) => {
+                self.limits.watches.note_refresh(known);
+            }
+            Some(_) => {}
             None if directory.identity(&claimed.id).is_none() && secrets.is_secret_of(&claimed, secret) => {
                 let agent = self.lost_in_restore(&claimed, authority.lifetime);
                 self.readmit(agent.ok_or(Denial::UnknownIdentity)?).await?;

@@ -54,9 +54,7 @@ pub(super) async fn call(context: &Context, limits: &Limits, caller: &Caller, re
     }
     let outcome = match Call::decode(&request.body) {
         Err(denial) => Err(denial.into()),
-        Ok(Call::Join(_) | Call::Inspect(_) | Call::Bootstrap(_)) if !limits.admit(request.peer.ip()) => {
-            Err(Denial::RateLimited.into())
-        }
+        Ok(Call::Join(_) | Call::Bootstrap(_)) if !limits.admit(request.peer.ip()) => Err(Denial::RateLimited.into()),
         Ok(call) => match confirm_lead(context).await {
             Ok(()) => {
                 Handler {
