@@ -27,9 +27,15 @@ pub(super) async fn consult(
     session: &Session,
     locals: &mut Locals,
 ) -> Result<Cluster> {
+    // A claim has the password, which is not for another cluster.
+    if locals.iter().any(|it| it.origin == Origin::Foreign) {
+        return Ok(Cluster::Unreached);
+    }
     let mut join = request(machine, address, session)?;
-    for role in ROLES {
-        join.claims.push(machine.service(role)?.claim()?);
+    for local in locals.iter() {
+        let mut claim = machine.service(local.role.clone())?.claim()?;
+        claim.voucher.take_if(|_| local.origin == Origin::Left);
+        join.claims.push(claim);
     }
     let inspection: Inspection = match session.call(&Call::Inspect(join)).await? {
         // Release 0.6.0 does not know the call. It rejects the join instead, or asks for new keys.
