@@ -28,7 +28,13 @@ fn an_agent_is_drained_and_can_join_this_cluster_or_another() -> Result<()> {
         test -e 2/var/lib/mesoraft-agent/data
         mesoraft leave --root=2 --force --delete_data
         test -z "$(find 2/var/lib/mesoraft{,-agent} 2/etc/mesoraft/identity -mindepth 1)"
-        test -s 2/etc/mesoraft/secrets.key.removed-*"#,
+        test -s 2/etc/mesoraft/secrets.key.removed-*
+
+        mkdir -p 3/etc/mesoraft; echo MESOS_BACKUP_DIR=$PWD/3/var/lib/mesoraft/backups > 3/etc/mesoraft/master
+        on 3 init --agent=false
+        eventually ls '3/var/lib/mesoraft/backups/*.snapshot'
+        mesoraft leave --root=3 --force --delete_data
+        test "$(ls 3/var/lib/mesoraft)" = backups; ls 3/var/lib/mesoraft/backups/*.snapshot"#,
     ])
 }
 

@@ -308,9 +308,16 @@ fn the_manual_leads_from_three_empty_servers_to_a_secured_cluster() -> Result<()
     )?;
 
     rotate_and_kill_the_leader(first)?;
+    let token = first.run("mesoraft tokens create master")?;
+    servers[2].run(&format!(
+        "mesoraft leave
+         test \"$(systemctl is-enabled mesoraft-{{master,agent}} | xargs)\" = 'disabled disabled'
+         mesoraft join {token}"
+    ))?;
+    first.eventually("mesoraft status")?;
     servers[2].run(step(LEAVING)?)?;
     servers[2].run(
-        "test ! -e /usr/bin/mesoraft; test -d /var/lib/mesoraft/replicated_log
+        "test ! -e /usr/bin/mesoraft; ls -d /var/lib/mesoraft/replicated_log.removed-*
          test $(systemctl is-active mesoraft-master) = inactive",
     )?;
     Ok(())

@@ -5,7 +5,7 @@ use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result, bail, ensure};
 use enrollment::{Role, SECOND};
 
 use super::service::{STOP_TIMEOUT, Service, systemctl};
@@ -104,8 +104,25 @@ impl Service<'_> {
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(()),
             entries => entries.with_context(|| format!("cannot list {}", directory.display()))?,
         };
+        let resolved = |path: &Path| fs::canonicalize(path).unwrap_or_else(|_| path.to_owned());
+        let mounts = fs::read_to_string("/proc/self/mounts").context("cannot list the mounts")?;
+        if let Some(mount) = mount_below(&mounts, &resolved(&directory)) {
+            bail!(
+                "{} is kept, because {mount} is mounted in it; unmount that, and repeat this command",
+                directory.display()
+            );
+        }
+        let backups = self.backup_dir().map(|it| resolved(&it));
         for entry in entries {
             let entry = entry?;
+            let path = resolved(&entry.path());
+            if backups
+                .as_ref()
+                .is_some_and(|it| it.starts_with(&path) || path.starts_with(it))
+            {
+                say(&format!("{} is kept with the backups", entry.path().display()));
+                continue;
+            }
             match entry.file_type()?.is_dir() {
                 true => remove_directory(&entry.path())?,
                 false => crate::private::remove(&entry.path())?,
@@ -114,6 +131,13 @@ impl Service<'_> {
         say(&format!("deleted the data in {}", directory.display()));
         Ok(())
     }
+}
+
+/// A deletion would continue in it, and it may show a directory of the host.
+fn mount_below(mounts: &str, directory: &Path) -> Option<String> {
+    let points = mounts.lines().filter_map(|line| line.split(' ').nth(1));
+    let mut points = points.map(|it| it.replace("\\040", " ").replace("\\011", "\t").replace("\\134", "\\"));
+    points.find(|it| Path::new(it).starts_with(directory) && Path::new(it) != directory)
 }
 
 fn set_aside(path: &Path) -> Result<PathBuf> {
@@ -127,5 +151,21 @@ pub(super) fn remove_directory(path: &Path) -> Result<()> {
     match fs::remove_dir_all(path) {
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
         removed => removed.with_context(|| format!("cannot remove {}", path.display())),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_mount_in_a_work_directory_is_found_but_not_the_directory_itself() {
+        let mounts = "/dev/b /my\\040data ext4 rw 0 0\n/dev/c /my\\040data2 ext4 rw 0 0\n";
+        assert_eq!(mount_below(mounts, "/my data".as_ref()), None);
+        let mounts = format!("{mounts}/dev/a /my\\040data/slaves/host ext4 rw 0 0\n");
+        assert_eq!(
+            mount_below(&mounts, "/my data".as_ref()).unwrap(),
+            "/my data/slaves/host"
+        );
     }
 }

@@ -32,7 +32,7 @@ impl Service<'_> {
     }
 
     /// A service's current directory is the root.
-    pub(super) fn backup_dir(&self) -> Option<PathBuf> {
+    pub(in crate::commands::setup) fn backup_dir(&self) -> Option<PathBuf> {
         Some(Path::new("/").join(self.settings.effective("backup_dir")?))
     }
 
