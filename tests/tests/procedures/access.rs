@@ -113,7 +113,7 @@ fn through_a_reverse_proxy(site: &mut Site) -> Result<()> {
 }
 
 #[test]
-#[ignore = "needs root, ip, curl, jq, Python and certutil"]
+#[ignore = "needs root, ip, nft, curl, jq, Python, haproxy and certutil"]
 fn a_laptop_opens_the_web_ui_and_a_monitor_reads_the_metrics() -> Result<()> {
     site::run(Test::Readers, |site| {
         site.install()?;
@@ -127,17 +127,17 @@ fn a_laptop_opens_the_web_ui_and_a_monitor_reads_the_metrics() -> Result<()> {
             "is valid",
         )?;
         let login = site.run_on(laptop, &page.block(2)?)?.trim().replace(' ', ":");
-        let browser = format!("curl -fsS --cacert {} -u {login}", page.inline("~/.config")?);
+        let browser = format!("curl -sS --cacert {} -u {login}", page.inline("~/.config")?);
         let task = format!("framework={}&id=checkpointing.web-7.1", site.checkpointing.id()?);
         for master in 1..=3 {
             let url = edit(&page.inline("https://")?, ".1:", &format!(".{master}:"))?;
-            site.expect_on(laptop, &format!("{browser} {url}"), "prod")?;
-            site.wait_on(
-                laptop,
-                &format!("{browser} '{url}ui/task?{task}&log=stdout'"),
-                "serving",
-            )?;
+            site.expect_on(laptop, &format!("{browser} -f {url}"), "prod")?;
+            site.expect_on(laptop, &format!("{browser} -f '{url}ui/task?{task}'"), "web-7")?;
+            let download = format!("{browser} -w %{{http_code}} '{url}ui/download?{task}&path=stdout'");
+            site.expect_on(laptop, &download, "403")?;
         }
+        site.wait_for(&format!("mesoraft api '/ui/task?{task}&log=stdout'"), "serving")?;
+        through_a_tunnel(site)?;
 
         let page = section("monitoring.md", "Alerts")?;
         site.run_on("m2", &page.block(0)?)?;
@@ -146,6 +146,28 @@ fn a_laptop_opens_the_web_ui_and_a_monitor_reads_the_metrics() -> Result<()> {
             let scrape = format!("{scraper} https://10.0.0.{master}:5050/metrics | grep -c ^mesoraft_");
             site.run_on(laptop, &scrape)?;
         }
+        let agents = format!(
+            "{scraper} --location-trusted https://10.0.0.1:5050{}",
+            page.inline("/slaves")?
+        );
+        site.expect_on(laptop, &agents, "web-8")?;
         site.relaunch(&AGENTS, Kept::All)
     })
+}
+
+fn through_a_tunnel(site: &Site) -> Result<()> {
+    let (page, laptop) = (section("web-ui.md", "Through a tunnel")?, "10.0.8.3");
+    // The tunnel's other end is outside the laptop's firewall.
+    site.run_on(
+        laptop,
+        "printf 'listen tunnel\n maxconn 99\n bind 127.0.0.1:5050\n server m 10.0.0.2:5050\n' > tunnel.cfg
+         setpriv --regid=4242 --clear-groups haproxy -D -n 99 -f tunnel.cfg",
+    )?;
+    drop_packets(site, laptop, &format!("meta skgid 0 {CLUSTER}"))?;
+    let join = page.inline("mesoraft join")?;
+    site.run_on(
+        laptop,
+        &site.with_token("m1", "mesoraft tokens create viewer carol", &join)?,
+    )?;
+    site.expect_on(laptop, "mesoraft tasks list", "web-7").map(drop)
 }

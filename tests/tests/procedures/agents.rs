@@ -4,20 +4,22 @@ use anyhow::{Result, ensure};
 
 use crate::procedures::coverage::Test;
 use crate::procedures::page::{edit, section};
-use crate::procedures::site::{self, AGENTS, Kept, Site};
+use crate::procedures::site::{self, AGENTS, Kept, LAPTOP, Site};
 
 const WEB_7: [&str; 1] = ["web-7"];
+const WORK_DIR: &str = "/var/lib/mesoraft-agent";
 const EXIT: &str = "mesoraft-agent exited with";
 
 /// The id of the active agent with this hostname.
-pub(crate) fn agent_id(site: &Site, host: &str) -> Result<String> {
+fn agent_id(site: &Site, host: &str) -> Result<String> {
     let select = format!(r#".slaves[] | select(.active and .hostname == "{host}") | .id"#);
     site.wait_for(&format!("mesoraft api /slaves | jq -j '{select}'"), "-S")
 }
 
-/// Waits until the agent has exited so many times more than `before`.
-fn wait_for_exits(site: &Site, host: &str, before: usize, count: usize) -> Result<()> {
-    site.wait_for_lines(host, EXIT, before + count)
+fn join_again(site: &Site, host: &str) -> Result<()> {
+    let join = section("agents.md", "Clones and replacement hosts")?.inline("mesoraft join")?;
+    let create = section("agents.md", "Add an agent")?.block(0)?;
+    site.run_on(host, &site.with_token(LAPTOP, &create, &join)?).map(drop)
 }
 
 #[test]
@@ -52,7 +54,7 @@ fn agents_are_restarted_and_reconfigured() -> Result<()> {
         let agent = r#"mesoraft api /slaves | jq -c '.slaves[] | select(.hostname == "web-7")
             | [.resources.cpus == 4, .reserved_resources_full.web[].disk.persistence.id // empty]'"#;
         site.wait_for(agent, r#"[true,"store"]"#)?;
-        site.expect_on("web-7", "ls /var/lib/mesoraft-agent/volumes/roles/web", "store")?;
+        site.expect_on("web-7", &format!("ls {WORK_DIR}/volumes/roles/web"), "store")?;
         site.relaunch(&["web-8"], Kept::All)
     })
 }
@@ -99,12 +101,16 @@ fn agents_are_drained_deactivated_and_removed() -> Result<()> {
         ] {
             let exits = site.count_lines("web-7", EXIT)?;
             site.run(&removal)?;
-            wait_for_exits(site, "web-7", exits, 1)?;
+            site.wait_for_lines("web-7", EXIT, exits + 1)?;
             site.expect_tasks(&WEB_7, Kept::Nothing)?;
-            site.discard("web-7")?;
-            site.add_agent("web-7")?;
+            join_again(site, "web-7")?;
             site.relaunch(&WEB_7, Kept::Nothing)?;
         }
+
+        site.run_on("web-7", &page.inline("mesoraft leave")?)?;
+        site.expect_tasks(&WEB_7, Kept::Nothing)?;
+        join_again(site, "web-7")?;
+        site.relaunch(&WEB_7, Kept::Nothing)?;
         site.relaunch(&["web-8"], Kept::All)
     })
 }
@@ -134,5 +140,57 @@ fn machines_go_down_for_maintenance_and_return() -> Result<()> {
         site.expect_tasks(&AGENTS, Kept::Nothing)?;
         site.run(&command("maintenance stop")?)?;
         site.relaunch(&AGENTS, Kept::Nothing)
+    })
+}
+
+#[test]
+#[ignore = "needs root, ip, jq and Python"]
+fn hosts_are_replaced_moved_and_cloned() -> Result<()> {
+    site::run(Test::Hosts, |site| {
+        site.install()?;
+        site.run_on("m1", &section("resources.md", "Reservations and volumes")?.block(0)?)?;
+        let (id, file) = (
+            agent_id(site, "web-7")?,
+            format!("{WORK_DIR}/volumes/roles/web/store/file"),
+        );
+        site.wait_on("web-7", &format!("echo kept > {file}"), "")?;
+        let is_same_agent = |site: &Site| {
+            ensure!(agent_id(site, "web-7")? == id, "the agent has a new id");
+            site.expect("mesoraft api /slaves", r#""id":"store""#)?;
+            site.expect_on("web-7", &format!("cat {file}"), "kept").map(drop)
+        };
+
+        // A new system, with the old disk.
+        let old = site.discard("web-7")?;
+        site.run_on(
+            "web-7",
+            &format!("mkdir {WORK_DIR}; mount --bind {old}{WORK_DIR} {WORK_DIR}"),
+        )?;
+        site.add_agent("web-7")?;
+        site.relaunch(&WEB_7, Kept::Nothing)?;
+        is_same_agent(site)?;
+
+        site.machine("web-7")?.set_address("10.0.1.3")?;
+        site.run_on("web-7", &section("agents.md", "Change an agent's address")?.block(0)?)?;
+        site.relaunch(&WEB_7, Kept::Checkpointed)?;
+        is_same_agent(site)?;
+
+        // The image of a running machine boots at another address.
+        let clone = "10.0.1.4";
+        site.run_on(
+            "web-8",
+            &format!("tar -cf image.tar /etc/mesoraft /etc/systemd /etc/machine-id {WORK_DIR}"),
+        )?;
+        site.run_on(clone, "tar -C / -xf image.tar; systemctl default || true")?;
+        let original = agent_id(site, "web-8")?;
+        site.set(clone, "agent", &format!("MESOS_HOSTNAME={clone}"))?;
+        join_again(site, clone)?;
+        site.relaunch(&["web-8", clone], Kept::All)?;
+        ensure!(agent_id(site, "web-8")? == original && agent_id(site, clone)? != original);
+
+        // A new system, without the old disk.
+        site.discard("web-8")?;
+        site.add_agent("web-8")?;
+        site.relaunch(&["web-8"], Kept::Nothing)
     })
 }

@@ -16,6 +16,13 @@ fn a_cluster_is_restored_from_a_survivor_and_from_a_backup() -> Result<()> {
     site::run(Test::Backup, |site| {
         site.install()?;
         site.run_on("m2", "cp /etc/mesoraft/secrets.key .")?;
+        site.wait_on(
+            "m1",
+            "mesoraft snapshot inspect /var/backups/mesoraft/*.snapshot",
+            "prod",
+        )?;
+        site.run_on("m3", &section("backup.md", "Schedule backups")?.block(0)?)?;
+        site.wait_on("m3", "mesoraft snapshot inspect /var/backups/shared/*.snapshot", "prod")?;
         from_a_survivor(site)?;
         from_a_backup(site)
     })

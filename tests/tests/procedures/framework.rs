@@ -112,6 +112,11 @@ impl Framework {
         }
     }
 
+    /// Tells the running scheduler of a further master.
+    pub(crate) fn add_master(&self, master: &str) {
+        self.0.lock().masters.push(master.to_owned());
+    }
+
     pub(crate) fn id(&self) -> Result<String> {
         let id = self.0.lock().info["id"]["value"].as_str().map(str::to_owned);
         id.context("the framework has never subscribed")

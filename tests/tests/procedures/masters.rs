@@ -6,7 +6,7 @@ use cluster_tests::releases::previous_binary;
 
 use crate::procedures::coverage::Test;
 use crate::procedures::page::{edit, section};
-use crate::procedures::site::{self, AGENTS, Kept, MASTERS, Site};
+use crate::procedures::site::{self, AGENTS, Kept, MASTER_LIST, MASTERS, Site};
 
 /// Restarts one master at a time, with the leader last.
 pub(crate) fn rolling_restart(site: &Site) -> Result<()> {
@@ -70,16 +70,18 @@ fn masters_are_restarted_and_replaced() -> Result<()> {
         ensure!(site.leader()? == "m2", "the leadership has not moved to node 2");
         site.relaunch(&AGENTS, Kept::All)?;
 
+        // At the same address, and then at another.
+        let list = format!("{} | tr -s ' '", page.block(1)?);
+        site.discard("m3")?;
+        site.add_master("m2", "m3")?;
+        site.expect_on("m3", &list, "3 10.0.0.3:5150 voter")?;
+        site.wait_until_healthy()?;
         site.discard("m3")?;
         site.run_on("m2", &page.block(0)?)?;
-        site.add_master("m2", "m3")?;
-        site.expect_on(
-            "m3",
-            &format!("{} | tr -s ' '", page.block(1)?),
-            "4 10.0.0.3:5150 voter",
-        )?;
+        site.add_master("m2", "m4")?;
+        site.expect_on("m4", &list, "4 10.0.0.4:5150 voter")?;
         // The replacement survives a restart, and can lead.
-        site.restart("m3", "master")?;
+        site.restart("m4", "master")?;
         site.wait_until_healthy()?;
         site.run(&edit(&transfer, "2", "4")?)?;
         site.relaunch(&AGENTS, Kept::All)
@@ -88,22 +90,68 @@ fn masters_are_restarted_and_replaced() -> Result<()> {
 
 #[test]
 #[ignore = "needs root, ip, jq and Python"]
-fn masters_are_added_removed_and_moved() -> Result<()> {
+fn masters_are_added_and_removed_until_none_of_the_first_is_left() -> Result<()> {
     site::run(Test::Membership, |site| {
         site.install()?;
         for host in ["m4", "m5"] {
             site.add_master("m3", host)?;
+            for framework in [&site.defaults, &site.checkpointing] {
+                framework.add_master(&format!("{}:5050", site::address(host)));
+            }
         }
         site.wait_for("mesoraft status", "5 of 5 masters")?;
+        let spare = section("autopilot.md", "Spares")?.inline("mesoraft join")?;
+        site.run_on("m6", &site.with_token("m4", "mesoraft tokens create master", &spare)?)?;
+        wait_for_member(site, "10.0.0.6:5150 spare")?;
         site.relaunch(&AGENTS, Kept::All)?;
 
-        let [revoke, disable] = section("masters.md", "Remove a master")?.commands(0)?;
-        for host in ["m5", "m4"] {
-            site.run(&edit(&revoke, "10.0.0.5", site::address(host))?)?;
-            site.run_on(host, &disable)?;
+        let leave = section("masters.md", "Remove a master")?.block(0)?;
+        for host in ["m6", "m1", "m2"] {
+            site.run_on(host, &leave)?;
         }
         site.wait_for("mesoraft status", "3 of 3 masters")?;
-        site.relaunch(&AGENTS, Kept::All)
+        site.relaunch(&AGENTS, Kept::All)?;
+
+        site.run_on("m3", &leave)?;
+        site.restart("web-7", "agent")?;
+        site.wait_for("mesoraft status || true", "2 of 2 masters")?;
+        site.relaunch(&["web-7"], Kept::Checkpointed)
+    })
+}
+
+#[test]
+#[ignore = "needs root, ip, jq and Python"]
+fn one_master_moves_and_then_all() -> Result<()> {
+    site::run(Test::Moves, |site| {
+        site.install()?;
+        let page = section("masters.md", "Move a member")?;
+        let (join, host) = (page.block(0)?, leader_last(site)?[0]);
+        site.machine(host)?.set_address("10.0.0.6")?;
+        site.run_on(host, &join)?;
+        wait_for_member(site, &format!("^{} 10.0.0.6:5150 voter", &host[1..]))?;
+        site.wait_on(host, "mesoraft status", "")?;
+        site.relaunch(&AGENTS, Kept::All)?;
+
+        for host in MASTERS {
+            site.power_off(host)?;
+        }
+        for (number, host) in (1..).zip(MASTERS) {
+            let address = format!("10.0.2.{number}");
+            site.machine(host)?.set_address(&address)?;
+            site.set(host, "master", &page.inline("MESOS_JOIN")?)?;
+            let join = edit(&join, "10.0.0.6", &address)?;
+            site.start(host, &join)?;
+        }
+        for host in MASTERS {
+            ensure!(site.wait_for_exit(host)?.success(), "{host} has not moved");
+        }
+        site.restart_frameworks(&edit(MASTER_LIST, "10.0.0.", "10.0.2.")?);
+        for host in AGENTS {
+            site.run_on(host, &page.inline("mesoraft join --master")?)?;
+        }
+        site.wait_for(&page.inline("mesoraft status --master")?, "")?;
+        site.wait_until_healthy()?;
+        site.relaunch(&AGENTS, Kept::Checkpointed)
     })
 }
 
@@ -129,6 +177,7 @@ fn a_cluster_is_upgraded_and_rolled_back() -> Result<()> {
         let versions = section("upgrading.md", "Cluster version")?;
         site.run_on("m1", &versions.inline("mesoraft members hold")?)?;
         install(site, &current)?;
+        site.wait_for(&status, &versions.inline("is held")?)?;
         site.relaunch(&AGENTS, Kept::All)?;
         install(site, &previous)?;
         site.relaunch(&AGENTS, Kept::All)?;
@@ -139,6 +188,14 @@ fn a_cluster_is_upgraded_and_rolled_back() -> Result<()> {
             site.machine(host)?.install(&current)?;
             site.restart(host, "agent")?;
         }
-        site.relaunch(&AGENTS, Kept::Checkpointed)
+        site.relaunch(&AGENTS, Kept::Checkpointed)?;
+
+        // Now the old release exits at startup, and the new one starts again.
+        site.machine("m3")?.install(&previous)?;
+        ensure!(site.attempt_on("m3", &restart)?.0 != Some(0), "the old release starts");
+        site.machine("m3")?.install(&current)?;
+        site.run_on("m3", &restart)?;
+        site.wait_until_healthy()?;
+        site.relaunch(&AGENTS, Kept::All)
     })
 }

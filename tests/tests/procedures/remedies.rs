@@ -73,7 +73,6 @@ fn a_second_cluster_joins_the_first(site: &Site) -> Result<()> {
     )?;
     finds(site, "There are two clusters", with_fourth)?;
     apply(site, "m4", "There are two clusters")?;
-    site.discard("m4")?;
     site.add_master(MASTER, "m4")?;
 
     finds(site, "The number of voters is even", "")?;
@@ -81,7 +80,7 @@ fn a_second_cluster_joins_the_first(site: &Site) -> Result<()> {
     finds(site, "A removed master is running", with_fourth)?;
     apply(site, "m4", "A removed master is running")?;
     site.add_master(MASTER, "m4")?;
-    cure(site, MASTER, "The number of voters is even")
+    cure(site, "m4", "The number of voters is even")
 }
 
 fn settings_are_wrong(site: &Site) -> Result<()> {
