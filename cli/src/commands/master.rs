@@ -435,8 +435,8 @@ fn read_initial_state(file: Option<&Path>, work_dir: &Path) -> anyhow::Result<Op
         .is_ok_and(|mut entries| entries.next().is_some());
     if is_used {
         tracing::warn!(
-            "--initial_state is ignored, because {} already holds the data of a cluster (unless that cluster never had \
-             a leader). To restore {}, start all masters with an empty --work_dir",
+            "--initial_state is ignored, because {} already holds the data of a cluster (unless its restore or import \
+             is incomplete). To restore {}, start all masters with an empty --work_dir",
             work_dir.display(),
             file.display()
         );

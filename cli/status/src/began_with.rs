@@ -12,6 +12,8 @@ pub(super) struct BeganWith {
     taken_at: u64,
     term: u64,
     index: u64,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    incomplete: bool,
     younger_frameworks: u64,
     younger_agents: u64,
     younger_tasks: u64,
@@ -23,6 +25,12 @@ pub(super) fn line(replicas: &[Replica], leader: Option<&str>) -> Option<String>
         .iter()
         .find(|replica| Some(replica.address.as_str()) == leader)?;
     let began_with = leader.began_with.as_ref()?;
+    if began_with.incomplete {
+        let taken_at = time(began_with.taken_at);
+        return Some(format!(
+            "restore   incomplete: parts of the snapshot as of {taken_at} are missing"
+        ));
+    }
     Some(format!(
         "restored  from a snapshot as of {} (term {} index {}); {} frameworks, {} agents and {} tasks that are not in \
          it have reregistered",

@@ -60,6 +60,8 @@ pub(super) fn reported(replicas: &[Replica]) -> Vec<Line> {
 fn topic_of(notice: &str) -> Topic {
     let phrases = [
         ("the members have different settings", Topic::SettingsDiffer),
+        ("the restore is incomplete", Topic::IncompleteRestore),
+        ("the restore or import is incomplete", Topic::IncompleteRestore),
         ("was removed from cluster", Topic::Removed),
         ("not following the leader", Topic::Links),
         ("this replica advertises", Topic::Moved),

@@ -185,6 +185,7 @@ impl Master {
             metrics.clone(),
             store.clone(),
         );
+        let expected_state = crate::backup::completeness::expected_state(&config)?;
         let log = start_log(&config, seams.clone(), machine).await?;
 
         let (exited_sender, exited) = mpsc::channel(EXITED_QUEUED);
@@ -227,6 +228,7 @@ impl Master {
             outage_warning: Default::default(),
             impaired_agents: ArcSwap::default(),
             backups,
+            expected_state,
             started_at: seams.clock.now_micros(),
             seams,
             config,

@@ -20,6 +20,7 @@ mod follower_proxy;
 mod hand_over;
 mod hostile_master;
 mod import;
+mod interrupted_restore;
 mod kubernetes_manager;
 mod maintenance;
 mod members;

@@ -3,6 +3,7 @@
 mod addresses;
 mod clock;
 mod defaults;
+mod interrupted_restore;
 mod joining;
 mod leaving;
 mod lifetime;

@@ -41,7 +41,11 @@ const PROGRAMS: &[(&str, Install, Tests)] = &[
     (
         RELEASE_0_5.variable,
         || RELEASE_0_5.binary(),
-        &["cluster::agent_identity::", "identities::"],
+        &[
+            "cluster::agent_identity::",
+            "cluster::interrupted_restore::",
+            "identities::",
+        ],
     ),
     // After the smaller build, which it replaces.
     (

@@ -10,6 +10,7 @@ use std::io::Read;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
 
 use crate::command::RestoreState;
@@ -81,6 +82,21 @@ impl Registry {
         self.restoration().is_some_and(|restoration| restoration.is_whole)
     }
 
+    /// Whether importing `other` overwrites all that a cluster without a first leader holds.
+    pub fn is_replaced_by(&self, other: &Registry) -> bool {
+        fn has_all<K: Ord, V>(whole: &OrdMap<K, V>, part: &OrdMap<K, V>) -> bool {
+            part.keys().all(|key| whole.contains_key(key))
+        }
+        let stays_down = |name| other.machines.get(name).is_some_and(|it| it.is_down);
+        self.restoration.is_none()
+            && has_all(&other.agents, &self.agents)
+            && has_all(&other.quotas, &self.quotas)
+            && has_all(&other.weights, &self.weights)
+            && has_all(&other.deactivations, &self.deactivations)
+            && has_all(&other.machines, &self.machines)
+            && self.machines.iter().all(|(name, it)| !it.is_down || stays_down(name))
+    }
+
     /// Counts a framework that is about to become known.
     pub(crate) fn note_younger_framework(&mut self, id: &FrameworkId) {
         self.note_younger(|restoration| {
@@ -114,6 +130,8 @@ pub struct RestorationParts<'a> {
     waiting: Vec<u8>,
     /// Of the frame that was read last.
     records: std::vec::IntoIter<Record>,
+    /// The former cluster's counters and clock, which end a part.
+    cluster: Option<ClusterRecord>,
     part: u32,
     part_bytes: usize,
     is_over: bool,
@@ -157,6 +175,7 @@ impl<'a> RestorationParts<'a> {
             reader,
             waiting,
             records: records.into_iter(),
+            cluster: None,
             part: 0,
             part_bytes,
             is_over: false,
@@ -173,6 +192,10 @@ impl<'a> RestorationParts<'a> {
         loop {
             while let Some(record) = self.records.next() {
                 let Some(record) = taken_over(record) else { continue };
+                if let Record::Cluster(cluster) = record {
+                    self.cluster = Some(cluster);
+                    continue;
+                }
                 let end = self.waiting.len();
                 record.encode_to(&mut self.waiting);
                 if self.waiting.len() > self.part_bytes && end > 0 {
@@ -192,6 +215,13 @@ impl<'a> RestorationParts<'a> {
 
     /// What waits, as a part; `next` waits from now on.
     fn part_of(&mut self, next: Vec<u8>) -> RestoreState {
+        // The former clock may have been ahead. It comes last, or it would date the restore.
+        if let Some(mut cluster) = self.cluster.clone() {
+            if !self.is_over {
+                cluster.clock = Timestamp::default();
+            }
+            Record::Cluster(cluster).encode_to(&mut self.waiting);
+        }
         let part = RestoreState {
             part: self.part,
             is_last: self.is_over,

@@ -75,6 +75,8 @@ pub(crate) struct Context {
     /// While this master leads: why removals are suspended.
     pub(crate) outage_warning: ArcSwapOption<&'static str>,
     pub(crate) backups: Option<Arc<crate::backup::schedule::Backups>>,
+    /// Describes the `--initial_state` of this start, or of an earlier one with the same log.
+    pub(crate) expected_state: Option<String>,
     /// When this process started, in microseconds of the wall clock.
     pub(crate) started_at: u64,
 }

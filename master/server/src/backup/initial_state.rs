@@ -76,8 +76,8 @@ struct Imported {
     agents: usize,
     /// Of the former masters.
     domain: Option<LocalDomain>,
-    /// Of the registry that the parts make: the same for the same content, however it is written.
-    hash: u128,
+    /// What the parts make. Its hash is the same for the same content, however it is written.
+    registry: Box<Registry>,
 }
 
 impl InitialState {
@@ -175,7 +175,7 @@ impl InitialState {
             parts,
             domain,
             agents: agents.len(),
-            hash: registry.state_hash(),
+            registry: Box::new(registry),
         })))
     }
 
@@ -215,6 +215,15 @@ impl InitialState {
         }
     }
 
+    /// Whether its commands leave nothing of what an interrupted attempt has put into `registry`.
+    pub(crate) fn replaces(&self, registry: &Registry) -> bool {
+        match &self.0 {
+            Content::Imported(imported) => registry.is_replaced_by(&imported.registry),
+            // Its first part discards everything.
+            Content::Snapshot(_) => true,
+        }
+    }
+
     /// Whether it was taken over as a whole.
     pub(crate) fn is_in(&self, registry: &Registry) -> bool {
         match &self.0 {
@@ -246,7 +255,8 @@ impl Parts {
 impl fmt::Display for InitialState {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         match &self.0 {
-            Content::Imported(Imported { hash, agents, .. }) => {
+            Content::Imported(Imported { registry, agents, .. }) => {
+                let hash = registry.state_hash();
                 write!(formatter, "the state {hash:032x} of {agents} agents")
             }
             Content::Snapshot(snapshot) => snapshot.fmt(formatter),

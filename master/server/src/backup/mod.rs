@@ -1,5 +1,6 @@
 //! Backup files: writing them, and starting a new cluster from one.
 
+pub(crate) mod completeness;
 pub(crate) mod initial_state;
 pub(crate) mod producer;
 pub(crate) mod schedule;

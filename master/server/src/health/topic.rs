@@ -44,6 +44,7 @@ topics! {
     Repaired = "data-was-repaired",
     Disputed = "the-masters-disagree",
     Backup = "backups-fail",
+    IncompleteRestore = "a-restore-is-incomplete",
     Store = "the-zookeeper-store-is-filling-up",
     CertificateDefect = "a-certificate-is-rejected",
     CertificateExpiry = "a-certificate-needs-renewal",

@@ -4,13 +4,14 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use authorization::Rights;
 use libprocess::{HttpClient, HttpRequest, HttpResponse};
-use master_core::registry::Restoration;
+use master_core::Registry;
 use replicated_log::{History, LogPosition, Role, Status, Support, Survey};
 use seams::Peek;
 use serde::Serialize;
 
 use super::answer::{json, parameters};
 use crate::actor::Context;
+use crate::backup::completeness;
 use crate::health::warnings::Warnings;
 use crate::health::{self, Member, Report, Responses};
 
@@ -156,15 +157,19 @@ struct BeganWithJson<'a> {
     term: u64,
     index: u64,
     restored_at: u64,
+    /// Parts of the snapshot are missing.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    incomplete: bool,
     /// What has come back since that the snapshot does not know.
     younger_frameworks: u64,
     younger_agents: u64,
     younger_tasks: u64,
 }
 
-impl<'a> From<&'a Restoration> for BeganWithJson<'a> {
-    fn from(restoration: &'a Restoration) -> Self {
-        BeganWithJson {
+impl<'a> BeganWithJson<'a> {
+    fn of(registry: &'a Registry) -> Option<Self> {
+        registry.restoration().map(|restoration| BeganWithJson {
+            incomplete: !registry.is_restored(),
             cluster_id: restoration.cluster_id.as_deref(),
             taken_at: restoration.taken_at.0,
             term: restoration.term,
@@ -173,7 +178,7 @@ impl<'a> From<&'a Restoration> for BeganWithJson<'a> {
             younger_frameworks: restoration.younger_frameworks,
             younger_agents: restoration.younger_agents,
             younger_tasks: restoration.younger_tasks,
-        }
+        })
     }
 }
 
@@ -247,8 +252,10 @@ pub(super) async fn status(
             );
         }
     };
+    let mut status = context.log.status().peek().clone();
     let published = context.published.load();
-    let status = context.log.status().peek().clone();
+    let incomplete = completeness::notice(context, &status, &published.registry);
+    status.notices.extend(incomplete);
     let survey = context.log.survey().peek().clone();
     let own = context.config.support();
     let holders = crate::replication::agreement::version_holders(context, &context.log.descriptions());
@@ -259,7 +266,6 @@ pub(super) async fn status(
         ..versions_json(published.registry.version(), &own, &survey, &status)
     };
     let applied = (published.applied.index, published.registry.state_hash());
-    let began_with = published.registry.restoration();
     let warnings = Warnings::collect(context, rights);
     let (region, zone) = context.config.location().unzip();
     let answer = StatusJson {
@@ -271,7 +277,7 @@ pub(super) async fn status(
         local_region: published.registry.local_domain().map(|local| &*local.region),
         health: Some(health::own_report(context)),
         members: responses.map(|responses| responses.members(&status)),
-        began_with: began_with.map(|restoration| BeganWithJson::from(&**restoration)),
+        began_with: BeganWithJson::of(&published.registry),
         ..status_json(&status, applied, versions)
     };
     json(&parameters, &answer)

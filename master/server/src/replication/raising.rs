@@ -18,6 +18,7 @@ use tokio::time::Instant;
 use super::agreement::version_holders;
 use super::first_leader::dissenting_voters;
 use crate::actor::Context;
+use crate::backup::completeness;
 
 use crate::version::VERSION;
 
@@ -113,7 +114,7 @@ pub(crate) fn propose_entry(context: &Context, name: &'static str, entry: Bytes)
 /// Raises the version of a new cluster before its first leader serves anybody, so that no request is handled by the rules of
 /// version 0 only because it came early. Waits at least for the version `needed`. Returns at once if the cluster turns out to
 /// have had a leader: its log had not been replayed yet. Nothing happens while the voters' initial states differ, because the
-/// file decides the version.
+/// file decides the version, or while this master cannot finish an interrupted restore or import.
 pub(crate) async fn raise_new_cluster(context: &Context, term: u64, needed: u32) -> Result<(), ProposeError> {
     let deadline = Instant::now() + SILENT_MEMBER_TIMEOUT;
     let mut warn_at = deadline;
@@ -127,6 +128,8 @@ pub(crate) async fn raise_new_cluster(context: &Context, term: u64, needed: u32)
         let published = context.published.load_full();
         let registry = &published.registry;
         let supported = context.config.supported_version;
+        // Until then the cluster may only look new, and the log may hold a part of a restore.
+        let is_replayed = completeness::is_replayed(&status);
         if registry.cluster().leader.is_some() {
             return Ok(());
         } else if !dissenting.is_empty() {
@@ -138,16 +141,20 @@ pub(crate) async fn raise_new_cluster(context: &Context, term: u64, needed: u32)
                 );
                 warn_at = Instant::now() + WARNING_INTERVAL;
             }
+        } else if let Some(obstacle) = completeness::obstacle(context, registry) {
+            if is_replayed && Instant::now() >= warn_at {
+                tracing::error!("{obstacle}");
+                warn_at = Instant::now() + WARNING_INTERVAL;
+            }
         } else if registry.version() >= supported.max(needed) {
             // An earlier leader has raised it, but the voters' files are only known after a survey.
-            if survey.term == term || supported == 0 || Instant::now() >= deadline {
+            if is_replayed && (survey.term == term || supported == 0 || Instant::now() >= deadline) {
                 return Ok(());
             }
         } else if survey.term == term {
             let backup_holds = context.config.initial_state.as_ref().and_then(|it| it.holds_version());
             let is_held = is_held(context, &survey);
-            if (is_held || backup_holds == Some(true)) && status.applied.is_none_or(|applied| applied.term < term) {
-                // The cluster may only look new until its log is replayed.
+            if (is_held || backup_holds == Some(true)) && !is_replayed {
                 tokio::time::sleep(POLL_INTERVAL).await;
                 continue;
             }
@@ -172,23 +179,24 @@ pub(crate) async fn raise_new_cluster(context: &Context, term: u64, needed: u32)
                 continue;
             }
             let is_final = survey.supported_by_all().is_some() || Instant::now() >= deadline;
-            if is_final && registry.version() >= needed {
+            if is_replayed && is_final && registry.version() >= needed {
                 return Ok(());
             }
-            if Instant::now() >= warn_at {
-                let lagging = survey
-                    .members
-                    .iter()
-                    .filter(|(_, it)| it.as_ref().is_none_or(|it| it.version < needed));
-                let members = Vec::from_iter(lagging.map(|(id, _)| id));
-                tracing::warn!(
-                    ?members,
-                    needed,
-                    "--initial_state waits until these members respond and support its cluster version"
-                );
+            if is_replayed && Instant::now() >= warn_at {
+                warn_of_lagging_members(&survey, needed);
                 warn_at = Instant::now() + WARNING_INTERVAL;
             }
         }
         tokio::time::sleep(POLL_INTERVAL).await;
     }
+}
+
+fn warn_of_lagging_members(survey: &Survey, needed: u32) {
+    let lagging = (survey.members.iter()).filter(|(_, it)| it.as_ref().is_none_or(|it| it.version < needed));
+    let members = Vec::from_iter(lagging.map(|(id, _)| id));
+    tracing::warn!(
+        ?members,
+        needed,
+        "--initial_state waits until these members respond and support its cluster version"
+    );
 }

@@ -7,8 +7,8 @@ use proto::v1::{self, MasterInfo};
 use super::forwarded;
 use super::operations::admitted;
 use crate::command::{
-    AgentFacts, AnnounceLeader, ApplyOperation, DrainAgent, KillTask, MarkAgentUnreachable, ReregisterAgent,
-    RestoreState, ReturnsFrom, StartMaintenance, SubscribeFramework, UpdateMaintenanceSchedule,
+    AgentFacts, AnnounceLeader, ApplyOperation, DrainAgent, ImportState, KillTask, MarkAgentUnreachable,
+    ReregisterAgent, RestoreState, ReturnsFrom, StartMaintenance, SubscribeFramework, UpdateMaintenanceSchedule,
 };
 use crate::encoded::Encoded;
 use crate::fixture::{
@@ -188,6 +188,42 @@ fn a_leader_that_begins_anew_takes_everything_over_once() {
     lead(&mut fixture);
     let too_late = Outcome::Rejected(Rejection::TooLateToImport);
     assert_eq!(fixture.apply(parts[0].clone()).outcome, too_late);
+}
+
+#[test]
+fn a_restore_in_parts_is_dated_by_the_new_clock_although_the_former_one_was_ahead() {
+    let mut former = Fixture::new();
+    (0..4).for_each(|number| drop(former.agent(number)));
+    let ahead = Timestamp(u64::MAX / 2);
+    former.registry.cluster_mut().clock = ahead;
+    assert!(parts(&former.registry).len() > 1);
+    let registry = restored(&former).registry;
+    assert!(registry.restoration().unwrap().restored_at < ahead);
+    assert_eq!((registry.cluster().clock, registry.cluster().next_agent), (ahead, 4));
+}
+
+#[test]
+fn an_interrupted_import_is_replaced_only_by_one_that_has_all_of_it() {
+    let imported = |ids: &[&str]| {
+        let mut fixture = Fixture {
+            registry: Registry::default(),
+            index: 0,
+        };
+        let agents = (0..)
+            .zip(ids)
+            .map(|(number, id)| (AgentId::from(*id), agent_facts(number)));
+        let part = ImportState {
+            quotas: Vec::new(),
+            weights: Vec::new(),
+            agents: agents.collect(),
+        };
+        assert_eq!(fixture.apply(part).outcome, Outcome::StateImported);
+        fixture.registry
+    };
+    let part = imported(&["a"]);
+    assert!(part.is_replaced_by(&imported(&["a", "b"])));
+    assert!(!part.is_replaced_by(&imported(&["b"])));
+    assert!(!part.is_replaced_by(&Registry::default()));
 }
 
 #[test]

@@ -13,6 +13,7 @@ use replicated_log::{StoppedError, StoppedMember};
 use thiserror::Error;
 
 use super::{Head, SnapshotHead};
+use crate::backup::completeness;
 use crate::master::LOG_DIRECTORY;
 use crate::replication::state_machine::{self, Logged, ReplicatedRegistry};
 
@@ -44,10 +45,15 @@ pub fn read_stopped(work_dir: &Path, scratch: &Path) -> Result<(SnapshotHead, Re
     replay_stopped(StoppedMember::read(&work_dir.join(LOG_DIRECTORY), scratch)?)
 }
 
-/// Writes a snapshot of [`replay_stopped`], with the member's hold on the cluster version. The inner error is that of `out`. Blocks.
+/// Writes a snapshot of [`replay_stopped`], with the member's hold on the cluster version. The inner error is
+/// that of `out`, or says that the member holds only a part of its initial state. Blocks.
 pub fn save_stopped(member: StoppedMember, out: &mut dyn io::Write) -> Result<io::Result<()>, ReadStoppedError> {
     let holds_version = member.holds_version();
     let (origin, registry) = replay_stopped(member)?;
+    if completeness::is_partial(&registry) {
+        let why = "the restore or import of this master is incomplete; keep the file that it began with instead";
+        return Ok(Err(io::Error::other(why)));
+    }
     Ok(super::write(&Head { origin, holds_version }, &registry, out))
 }
 

@@ -109,7 +109,11 @@ impl FrameworkHandler<'_> {
 
     fn awaited(&self) -> Awaited {
         let patience = self.context.config.agent_reregister_timeout;
-        let passed = |since: Timestamp| self.context.seams.clock.now_micros().saturating_sub(since.0);
+        // A restore is dated by a clock that may have been ahead, but it precedes every leadership.
+        let passed = |since: Timestamp| {
+            let by_clock = self.context.seams.clock.now_micros().saturating_sub(since.0);
+            by_clock.max(self.tenure.age_micros())
+        };
         let restoration = self.registry.restoration();
         // Agents that were admitted after the snapshot was taken have as long as those that are in it.
         if restoration.is_some_and(|restoration| Duration::from_micros(passed(restoration.restored_at)) < patience) {
