@@ -244,6 +244,7 @@ struct FleetFlags {
 
 /// Runs the replica until SIGTERM or SIGINT (it hands leadership over and exits with 0) or a fatal error.
 pub(crate) fn main(args: Args, notes: &[String], warnings: Vec<String>) -> anyhow::Result<ExitCode> {
+    repair::restore_process_name();
     let log_runtime = threads("replicated-log", LOG_THREADS)?;
     let log_threads = log_runtime.handle().clone();
     let detection_runtime = match args.detection.zk_port {

@@ -66,6 +66,11 @@ impl Admin {
     ///
     /// Errors: no member has confirmed it, or a member's flag contradicts it.
     pub async fn control(&self, control: Control) -> Result<Vec<String>, ControlError> {
+        self.store_control(control).await.map(|(_, failures)| failures)
+    }
+
+    /// The same, and first the members that have stored it.
+    pub async fn store_control(&self, control: Control) -> Result<(Vec<NodeId>, Vec<String>), ControlError> {
         let Round {
             replies,
             failures,
@@ -101,7 +106,7 @@ impl Admin {
         let addresses = replies.into_values().map(|(address, _)| address).collect();
         let stored = self.exchange(addresses, Some(controls), &mut round).await;
         stored.map_err(|reason| ControlError::Unknown(reason.to_string()))?;
-        Ok(round.failures)
+        Ok((round.replies.into_keys().collect(), round.failures))
     }
 
     /// From the given addresses, and from the members that those name.

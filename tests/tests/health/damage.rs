@@ -218,6 +218,31 @@ fn a_master_recovers_from_a_missing_volume_and_from_its_return() -> Result<()> {
 }
 
 #[test]
+fn a_master_restarts_its_own_release_after_a_package_has_replaced_the_binary() -> Result<()> {
+    let mut cluster = filled(3, &[])?;
+    let (installed, next) = (cluster.folder().join("mesoraft"), cluster.folder().join("next"));
+    cluster.masters.iter_mut().try_for_each(|master| master.kill9())?;
+    fs::remove_dir_all(data(&cluster, 0))?;
+    // Another process copies it: a child that another test forks could inherit the open file, and make it busy.
+    ensure!(Command::new("cp").arg(binary()?).arg(&installed).status()?.success());
+    cluster.masters[0].set_program(&installed);
+    cluster.masters[0].start()?;
+    wait_for("it responds, and no other master does", PATIENCE, || {
+        let warning = "only node 1 has stored the hold";
+        run(&cluster, "mesoraft members hold-version", true, warning).map(Some)
+    })?;
+    fs::write(&next, "another release")?;
+    fs::rename(&next, &installed)?;
+
+    cluster.masters[1..].iter_mut().try_for_each(|master| master.start())?;
+    serves(&cluster, 0, VALUES)?;
+    ensure!(cluster.masters[0].log_text().contains("restarting to repair"));
+    let pid = cluster.masters[0].pid().context("it has exited")?;
+    ensure!(fs::read_to_string(format!("/proc/{pid}/comm"))? == "mesoraft\n");
+    cluster.passed()
+}
+
+#[test]
 fn a_scrub_rewrites_the_files_of_a_single_master_three_times_a_day() -> Result<()> {
     let mut cluster = filled(1, &["--snapshot_every=60"])?;
     let [running, stopped] = section("damage.md", "Scrub")?.commands(0)?;

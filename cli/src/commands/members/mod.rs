@@ -107,8 +107,15 @@ impl RaftFlags {
 
 /// Stores an operator's decision, and prints `done`.
 pub(super) async fn control(admin: &Admin, control: Control, done: &str) -> anyhow::Result<()> {
-    for failure in admin.control(control).await? {
+    let (stored, failures) = admin.store_control(control).await?;
+    for failure in failures {
         complain(&format!("warning: not stored yet on {failure}"));
+    }
+    if let (Control::HoldVersion, [only]) = (control, &stored[..]) {
+        complain(&format!(
+            "warning: only node {only} has stored the hold. If it fails before another member has learned of the hold, \
+             the version can rise for good; with several masters, repeat this command once another one can store it"
+        ));
     }
     say(done);
     Ok(())
