@@ -86,8 +86,6 @@ struct State {
     /// The latest of each other member.
     summaries: BTreeMap<NodeId, proto::Summary>,
     progress: BTreeMap<NodeId, Progress>,
-    /// Lasts until a restart.
-    memory_damage: Option<String>,
     damage: Option<String>,
     dispute: Option<String>,
     repairs: PastRepairs,
@@ -161,7 +159,7 @@ impl Guard {
     pub(crate) fn integrity(&self, now_micros: u64) -> Integrity {
         let state = self.state();
         Integrity {
-            damage: state.memory_damage.clone().or(state.damage.clone()),
+            damage: state.damage.clone(),
             dispute: state.dispute.clone(),
             repairs: state.repairs.recent(now_micros),
         }

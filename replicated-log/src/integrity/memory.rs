@@ -24,21 +24,9 @@ pub(super) async fn verify(context: &Context) -> io::Result<()> {
     context.snapshots.off_the_runtime(check).await
 }
 
-/// Waits until a snapshot or a scrub finds the state damaged.
+/// Waits until a snapshot or a scrub finds the state damaged. The limit on repairs does not apply, because the only alternatives
+/// to a restart are to serve that state, or nothing.
 pub(crate) async fn run(context: Context) {
-    let (guard, reason) = (context.peers.guard(), context.snapshots.damaged_state().await);
-    // If a defect of the program damages the state on every member, endless restarts would be worse than the defect.
-    let limit = guard
-        .state()
-        .repairs
-        .limit(guard.data(), context.peers.seams().clock.now_micros());
-    match limit {
-        None => guard.quarantine(Quarantine::Memory(reason)),
-        Some(limit) => {
-            tracing::error!(node_id = context.config.node_id, reason, limit, "not restarting");
-            guard.state().memory_damage = Some(format!(
-                "{reason}. Restart this master; until then it purges no log. Automatic restarts are {limit}"
-            ));
-        }
-    }
+    let reason = context.snapshots.damaged_state().await;
+    context.peers.guard().quarantine(Quarantine::Memory(reason));
 }

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 
 use crate::network::server::Context;
-use crate::repair::staging;
+use crate::repair::staging::{self, PastRepairs};
 use crate::storage::directory::{Directory, LOG};
 use crate::storage::log_store::codec::{decode_value, encode_value};
 
@@ -58,6 +58,8 @@ impl Quarantine {
             context.peers.record_action("restart from its files", reason);
         }
         let write = move |data: &Directory| match self {
+            // Further records would delete the files that earlier repairs have kept.
+            Quarantine::Memory(_) if PastRepairs::read(data)?.limit(data, now).is_some() => Ok(()),
             Quarantine::Memory(reason) => staging::record(data, now, &reason),
             _ => data
                 .child(LOG)

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use crate::support::supervised::Supervised;
-use crate::support::{UNREADABLE, command};
+use crate::support::{UNREADABLE, command, free_address};
 
 /// Three voters, of which node 1 began alone. Returns its image from that time.
 async fn grown() -> (Supervised, replicated_log::MemoryStore) {
@@ -199,22 +199,43 @@ async fn a_quarantined_member_stops_serving_before_its_marker_is_written() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_damaged_state_replaces_no_snapshot_and_restarts_its_member_three_times_a_day() {
+async fn a_damaged_state_replaces_no_snapshot_and_restarts_its_member_even_after_three_repairs() {
     let cluster = Supervised::new(1, |config| (config.snapshot_every, config.entries_kept) = (1_000, 0)).await;
-    for round in 1..=4 {
-        cluster.all_have(&["before"]).await;
+    for round in 1..=5 {
         cluster.run(1).machine.journal.lock().unwrap()[0].1 = UNREADABLE.to_vec();
         match round {
             1 => drop(cluster.admin().scrub(&cluster.configs[&1].advertise).await.unwrap_err()),
             _ => cluster.run(1).log.unwrap().snapshot().await.unwrap(),
         }
+        cluster.all_have(&["before"]).await;
     }
-    let damage = || cluster.run(1).log?.health().integrity.damage;
-    cluster
-        .until("it reports", || {
-            damage().is_some_and(|it| it.contains("paused after 3 repairs"))
-        })
-        .await;
     cluster.write("still").await;
+    assert_eq!(cluster.run(1).log.unwrap().health().integrity.repairs.len(), 3);
     assert_eq!((cluster.status(1).snapshot, cluster.status(1).purged), (None, None));
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_emptied_spare_or_learner_returns_although_its_flags_name_no_member() {
+    for (is_spare, has_leader) in [(true, true), (false, true), (true, false), (false, false)] {
+        let mut cluster = Supervised::new(2, |_| ()).await;
+        cluster
+            .join(3, |config| (config.is_spare, config.is_learner) = (is_spare, !is_spare))
+            .await;
+        cluster.all_have(&["before"]).await;
+        cluster.kill(&[3]).await;
+        cluster.disk(3).wipe();
+        cluster.configs.get_mut(&3).unwrap().join = vec![free_address().to_string()];
+        if has_leader {
+            cluster.start(3);
+        } else {
+            cluster.kill(&[1]).await;
+            cluster.until("none leads", || cluster.status(2).leader.is_none()).await;
+            cluster.start(3);
+            cluster.reports(3, &["waiting for a leader"]).await;
+            cluster.start(1);
+        }
+        cluster.write("after").await;
+        cluster.all_have(&["before", "after"]).await;
+        assert!(cluster.status(3).learners.contains_key(&3));
+    }
 }

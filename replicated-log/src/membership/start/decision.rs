@@ -184,11 +184,15 @@ impl Situation<'_> {
             .iter()
             .filter(|(address, _)| self.config.is_join_endpoint(address));
         let is_wanted = contacts.any(|(_, response)| matches!(response, Ok(it) if it.cluster_id == witness.cluster_id));
+        // A cluster that lists this node at this address is its own, however outdated the flags are.
+        let is_learner = witness.learners.get(&node_id) == Some(&self.config.advertise);
         match witness.leader.and_then(|leader| witness.voters.get_key_value(&leader)) {
             _ if is_listed && !joins && self.replaces(witness) => Decision::Reject(lost),
             _ if is_listed => self.repair(lost),
             _ if !joins => Decision::Reject(StartError::NotAMember { node_id, cluster_id }),
-            Some((leader, address)) if is_wanted => Decision::Join(*leader, address.clone()),
+            Some((leader, address)) if is_wanted || is_learner => Decision::Join(*leader, address.clone()),
+            // A repair waits for a leader however long that takes. But only a join ends with a promotion.
+            None if is_learner && (self.config.is_spare || self.config.is_learner) => self.repair(lost),
             _ => self.nothing_to_join(),
         }
     }

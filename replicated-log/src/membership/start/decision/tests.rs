@@ -143,6 +143,9 @@ fn an_empty_directory() {
         restored leader, former deposed | repair    repair    repair    repair repair repair
         leader, former leader           | wait      wait      wait      wait   wait   wait
         leader learner, -               | repair    repair    exit      join   join   join
+        -, -, leader learner            | repair    repair    exit      join   join   join
+        follower learner, -             | repair    repair    exit      wait   repair wait
+        -, -, follower learner          | repair    repair    exit      wait   repair wait
         leader without, -               | exit      exit      exit      join   join   join
         leader without, stale deposed   | exit      exit      exit      join   join   join
         -, -, former leader without     | exit      exit      exit      wait   wait   wait
