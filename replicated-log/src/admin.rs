@@ -174,6 +174,17 @@ impl Admin {
         self.find_leader().await.map(|leader| (leader.members, leader.spares))
     }
 
+    /// What the member at this address has to tell an operator, such as why it is not a voter yet.
+    ///
+    /// Errors: why it does not respond.
+    pub async fn notices(&self, address: &str) -> Result<Vec<String>, String> {
+        let mut notices = Vec::new();
+        for (_, answer) in self.ask(vec![address.to_owned()]).await {
+            notices.extend(answer?.notices);
+        }
+        Ok(notices)
+    }
+
     /// Makes the member at this address check its files now. Returns the damage that it has repaired.
     ///
     /// Errors: the damage that remains, or why nothing is known.
@@ -219,7 +230,8 @@ impl Admin {
         .map(drop)
     }
 
-    /// Makes a learner a voter. Refused while it lags far behind: it would hold every decision up.
+    /// Makes a learner a voter. Refused while it lags far behind: it would hold every decision up. Also refused if
+    /// that would raise the quorum while a voter is down.
     pub async fn promote(&self, node_id: NodeId) -> Result<(), AdminError> {
         let change = format!("promote node {node_id}");
         let leader = self.find_leader().await?;
@@ -252,40 +264,42 @@ impl Admin {
     }
 
     /// Makes `to`, or the most up-to-date follower, the leader, and waits until it leads. Returns who leads then.
+    ///
+    /// Rejected unless that voter responds and can lead. It is requested once, because each attempt costs an election.
     pub async fn transfer_leadership(&self, to: Option<NodeId>) -> Result<NodeId, AdminError> {
         let change = to.map_or("transfer the leadership".into(), |to| {
             format!("transfer the leadership to node {to}")
         });
-        let mut leader = self.find_leader().await?;
-        let before = leader.members.leader;
+        let leader = self.find_leader().await?;
+        let (before, term) = (leader.members.leader, leader.members.term);
         if to == Some(before) {
             return Ok(before);
         }
         let request = proto::TransferLeadershipRequest { to };
+        self.change(leader, &change, async |mut client| {
+            client.transfer_leadership(request).await
+        })
+        .await?;
         let start = Instant::now();
-        let mut asked_in_term = None;
         loop {
-            // Whoever leads in another term does not know of the wish: the one asked before may have won again.
-            let (now, term) = (leader.members.leader, leader.members.term);
+            tokio::time::sleep(ROUND_PAUSE).await;
+            let leader = self.find_leader().await?;
+            let now = leader.members.leader;
             if to.map_or(now != before, |to| to == now) {
                 return Ok(now);
             }
-            if start.elapsed() > TRANSFER_PATIENCE {
-                return Err(AdminError::Unknown {
+            // A later term does not end the wait: its leader may be the one that has accepted the request.
+            if start.elapsed() <= TRANSFER_PATIENCE {
+                continue;
+            }
+            return Err(match leader.members.term > term {
+                true => leader.refusal(&change, format!("node {now} was elected instead")),
+                false => AdminError::Unknown {
                     change,
                     leader: leader.address,
                     reason: format!("node {now} still leads after {TRANSFER_PATIENCE:?}"),
-                });
-            }
-            if asked_in_term != Some(term) {
-                asked_in_term = Some(term);
-                self.change(leader, &change, async |mut client| {
-                    client.transfer_leadership(request).await
-                })
-                .await?;
-            }
-            tokio::time::sleep(ROUND_PAUSE).await;
-            leader = self.find_leader().await?;
+                },
+            });
         }
     }
 

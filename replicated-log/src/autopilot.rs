@@ -20,6 +20,7 @@ use tokio::time::{Instant, sleep};
 
 use self::controls::OPERATOR;
 pub(crate) use self::observation::spares;
+pub(crate) use self::planner::voters::check_change;
 use self::planner::{Action, Plan, Planner, Step};
 pub(crate) use self::speed::fastest_of;
 use self::speed::{FACTOR, Voters};

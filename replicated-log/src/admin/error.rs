@@ -11,7 +11,7 @@ pub enum AdminError {
         /// What each address answered.
         asked: String,
     },
-    /// Certainly nothing was changed.
+    /// The change was certainly not made.
     #[error("cannot {change}: {reason} (reported by the leader at {leader})")]
     Refused {
         /// What was asked for, as in "remove node 3".

@@ -19,7 +19,7 @@ impl<S: StateMachine> ReplicatedLog<S> {
     }
 
     /// Makes a learner a voter. Rejected unless it has caught up (see [`Status::matched`](crate::Status::matched)), and it and a quorum
-    /// of the new voters respond.
+    /// of the new voters respond. A promotion that raises the quorum needs all voters to respond.
     pub async fn promote(&self, node_id: NodeId) -> Result<(), MembershipError> {
         self.with_hint(promote(&self.0.raft, &self.0.peers, node_id).await)
     }

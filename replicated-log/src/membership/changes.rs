@@ -14,6 +14,7 @@ use tokio::time::Instant;
 use super::removed::{self, Annotations, REMOVED, members, removed_ids};
 use super::start::LAG_MAX;
 use crate::NodeId;
+use crate::autopilot::check_change;
 use crate::error::MembershipError;
 use crate::integrity::incarnation::Incarnation;
 use crate::liveness::{endings, handover};
@@ -108,12 +109,8 @@ async fn promote_in_place_of(
         if !is_learner(now) {
             return Ok(());
         }
-        if !unresponsive(raft, peers, &BTreeSet::from([node_id]), since).is_empty() {
-            let reason = format!("node {node_id} does not respond, or its disk is full or hangs");
-            return Err(MembershipError::Rejected { reason });
-        }
-        can_vote(raft, peers, node_id)?;
-        quorum_answered(raft, peers, &voters(now), since)
+        approve(raft, peers, now, &voters(now), since)?;
+        can_vote(raft, peers, node_id)
     };
     let plan = |now: &Membership| {
         if replaced.is_some_and(|replaced| !is_learner(now) || now.voter_ids().all(|voter| voter != replaced)) {
@@ -133,9 +130,10 @@ async fn promote_in_place_of(
 /// Makes a voter a spare, if release 0.5.0 has promoted a spare and marked a voter for its demotion.
 pub(crate) async fn demote(raft: &Raft, peers: &Peers, node_id: NodeId) -> Result<(), MembershipError> {
     let works = |now: &Membership, since| {
-        quorum_answered(
+        approve(
             raft,
             peers,
+            now,
             &now.voter_ids().filter(|id| *id != node_id).collect(),
             since,
         )
@@ -174,7 +172,7 @@ pub(crate) async fn remove(raft: &Raft, peers: &Peers, node_id: NodeId) -> Resul
         let now = current(raft).await?;
         let mut voters: BTreeSet<NodeId> = now.membership().voter_ids().collect();
         let changes = if voters.remove(&node_id) {
-            if let Err(error) = quorum_answered(raft, peers, &voters, tries.start) {
+            if let Err(error) = approve(raft, peers, now.membership(), &voters, tries.start) {
                 tries.again_or(raft, error).await?;
                 continue;
             }
@@ -198,28 +196,21 @@ pub(crate) async fn remove(raft: &Raft, peers: &Peers, node_id: NodeId) -> Resul
     }
 }
 
-/// Refuses voters of whom no quorum has answered what this leader has asked since then: once they are decided on, nothing else can
-/// be, not even their change back. Answers to earlier questions do not count: a voter may have died since.
-fn quorum_answered(
+/// Asks the planner whether these may become the voters. Only replies to requests since then count: a voter may have died after
+/// an earlier one.
+fn approve(
     raft: &Raft,
     peers: &Peers,
+    now: &Membership,
     voters: &BTreeSet<NodeId>,
     since: Instant,
 ) -> Result<(), MembershipError> {
-    let silent = unresponsive(raft, peers, voters, since);
-    if silent.len() * 2 < voters.len() || voters.is_empty() {
-        return Ok(());
-    }
-    Err(MembershipError::Rejected {
-        reason: format!(
-            "the voters would be {voters:?}, of which {silent:?} do not respond, leaving no quorum: restart or remove \
-             those members first"
-        ),
-    })
+    let failed = unresponsive(raft, peers, voters, since);
+    check_change(&now.voter_ids().collect(), voters, &failed).map_err(|reason| MembershipError::Rejected { reason })
 }
 
 /// The members that have not answered since then, or that cannot write.
-fn unresponsive(raft: &Raft, peers: &Peers, members: &BTreeSet<NodeId>, since: Instant) -> Vec<NodeId> {
+fn unresponsive(raft: &Raft, peers: &Peers, members: &BTreeSet<NodeId>, since: Instant) -> BTreeSet<NodeId> {
     // Read first, so that it holds no answer of the head start that `since` does not exclude.
     let answers = raft.metrics().borrow_watched().heartbeat.clone();
     let since = peers.head_start().last_answer().map_or(since, |last| last.max(since));
@@ -412,6 +403,46 @@ fn membership_forward(forward: ForwardToLeader<TypeConfig>) -> MembershipError {
     }
 }
 
+fn successor(status: &Status, peers: &Peers, to: Option<NodeId>) -> Result<NodeId, MembershipError> {
+    if !status.is_leader() {
+        return Err(MembershipError::NotLeader { leader: status.leader });
+    }
+    to.or_else(|| most_up_to_date(status, peers))
+        .ok_or_else(|| MembershipError::Rejected {
+            reason: "there is no other voter".into(),
+        })
+}
+
+/// The successor for an operator's transfer, once it has shown that it could win. A leader accepts no write from the start of a
+/// transfer, so one that fails costs an election. A leader that has to go anyway does not wait for this.
+pub(crate) async fn await_successor(raft: &Raft, peers: &Peers, to: Option<NodeId>) -> Result<NodeId, MembershipError> {
+    let mut tries = Tries::begin();
+    loop {
+        let status = peers.status();
+        let to = successor(&status, peers, to)?;
+        // The transfer rejects a member that does not vote.
+        if to == status.node_id || !status.voters.contains_key(&to) {
+            return Ok(to);
+        }
+        match can_take_over(raft, peers, to, tries.start) {
+            Ok(()) => return Ok(to),
+            Err(error) => tries.again_or(raft, error).await?,
+        }
+    }
+}
+
+fn can_take_over(raft: &Raft, peers: &Peers, node_id: NodeId, since: Instant) -> Result<(), MembershipError> {
+    let has_replied = peers.links().silence(node_id) < since.elapsed();
+    let obstacle = match peers.links().reports().remove(&node_id).filter(|_| has_replied) {
+        None => "does not respond",
+        Some(Some(report)) if report.disk.is_stalled() => "has a full or hung disk",
+        Some(Some(report)) if !report.can_lead => "does not reach a majority of the voters, or is not ready to lead",
+        Some(_) => return can_vote(raft, peers, node_id),
+    };
+    let reason = format!("node {node_id} {obstacle}");
+    Err(MembershipError::Rejected { reason })
+}
+
 pub(crate) async fn transfer_leadership(
     raft: &Raft,
     pause: &Pause,
@@ -419,14 +450,7 @@ pub(crate) async fn transfer_leadership(
     status: &Status,
     to: Option<NodeId>,
 ) -> Result<(), MembershipError> {
-    if !status.is_leader() {
-        return Err(MembershipError::NotLeader { leader: status.leader });
-    }
-    let to = to
-        .or_else(|| most_up_to_date(status, peers))
-        .ok_or_else(|| MembershipError::Rejected {
-            reason: "there is no other voter".into(),
-        })?;
+    let to = successor(status, peers, to)?;
     if !current(raft).await?.membership().voter_ids().any(|voter| voter == to) {
         return Err(MembershipError::Rejected {
             reason: format!("node {to} is not a voter"),

@@ -153,8 +153,12 @@ impl Admin for AdminService {
         request: Request<proto::TransferLeadershipRequest>,
     ) -> Result<Response<proto::MembershipReply>, Status> {
         self.check(request.metadata())?;
-        let status = self.0.status.peek().clone();
         let (Context { raft, pause, peers, .. }, to) = (&self.0, request.get_ref().to);
+        let successor = match changes::await_successor(raft, peers, to).await {
+            Ok(successor) => successor,
+            Err(error) => return self.reply(Err(error)),
+        };
+        let status = self.0.status.peek().clone();
         if let Some(to) = to.filter(|to| status.is_leader() && status.voters.contains_key(to)) {
             let now = peers.seams().clock.now_micros();
             peers.controls().update(|controls| {
@@ -162,6 +166,6 @@ impl Admin for AdminService {
                 controls.record(now, OPERATOR, &format!("transfer the leadership to node {to}"), "");
             });
         }
-        self.reply(changes::transfer_leadership(raft, pause, peers, &status, to).await)
+        self.reply(changes::transfer_leadership(raft, pause, peers, &status, Some(successor)).await)
     }
 }

@@ -19,6 +19,8 @@ const CHANGE_EVERY: Duration = Duration::from_secs(60);
 pub(crate) enum Matter {
     /// The cluster is not founded yet.
     Founding,
+    /// The leader has not added or promoted this replica yet.
+    Joining,
     /// No leader is known.
     Leaderless,
     /// The others do not find this replica where it says that it is.

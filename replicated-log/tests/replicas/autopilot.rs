@@ -123,3 +123,62 @@ async fn a_transfer_that_made_things_worse_is_reversed_but_an_operators_stands()
         [Some(1), Some(2), None]
     );
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_joiner_beside_a_dead_voter_costs_no_quorum_and_votes_once_that_voter_is_back_or_removed() {
+    for returns in [true, false] {
+        let mut cluster = Supervised::new(3, |_| ()).await;
+        cluster.kill(&[3]).await;
+        cluster.begin_join(4, |_| ());
+        let reason = "would raise the quorum from 2 to 3 while voters [3] do not respond";
+        let waits = || cluster.status(4).notices.iter().any(|it| it.contains(reason));
+        cluster.until("it says why it waits", waits).await;
+        let error = cluster.admin().promote(4).await.unwrap_err().to_string();
+        assert!(error.contains(reason), "{error}");
+        cluster.kill(&[4]).await;
+        cluster.write("without both").await;
+
+        cluster.start(4);
+        match returns {
+            true => cluster.start(3),
+            false => cluster.admin().remove(3).await.unwrap(),
+        }
+        let votes = || cluster.status(4).voters.contains_key(&4) && cluster.status(4).notices.is_empty();
+        cluster.until("it votes", votes).await;
+        cluster.all_have(&["before", "without both"]).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_transfer_to_a_voter_that_cannot_lead_is_rejected_without_an_election() {
+    let mut cluster = Supervised::new(5, |_| ()).await;
+    let term = cluster.status(1).term;
+    cluster.disk(4).set_full(true);
+    cluster.write("full").await;
+    cluster.kill(&[5]).await;
+    for (to, reason) in [(5, "node 5 does not respond"), (4, "node 4 has a full or hung disk")] {
+        let error = cluster.admin().transfer_leadership(Some(to)).await.unwrap_err();
+        assert!(error.to_string().contains(reason), "{error}");
+    }
+    cluster.write("after").await;
+    assert_eq!((cluster.leader(), cluster.status(1).term), (Some(1), term));
+    assert_eq!(cluster.admin().autopilot().await.unwrap().0.events, []);
+    assert_eq!(cluster.admin().transfer_leadership(None).await, Ok(2));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_transfer_whose_successor_dies_costs_one_election() {
+    let mut cluster = Supervised::new(3, |_| ()).await;
+    cluster.network.set_delay(1, 3, Duration::from_millis(50));
+    let (admin, term) = (cluster.admin(), cluster.status(1).term);
+    let dies = async {
+        let has_begun = || !cluster.run(1).log.unwrap().autopilot().events.is_empty();
+        cluster.until("the transfer has begun", has_begun).await;
+        cluster.kill(&[3]).await;
+    };
+    let (transferred, ()) = tokio::join!(admin.transfer_leadership(Some(3)), dies);
+    let error = transferred.unwrap_err().to_string();
+    assert!(error.contains("was elected instead"), "{error}");
+    cluster.write("after").await;
+    assert_eq!(cluster.status(1).term, term + 1);
+}

@@ -122,6 +122,8 @@ async fn with_replaced_founders(network: &Gated) -> Cluster {
     cluster.propose("before").await;
     for (old, new) in [(1, 4), (2, 5)] {
         cluster.replica_mut(old).kill().await;
+        let leader = cluster.leader().await;
+        cluster.replica(leader).log().remove(old).await.unwrap();
         let mut config = cluster.replica(3).config.clone();
         config.node_id = new;
         config.listen = free_address();
@@ -136,8 +138,6 @@ async fn with_replaced_founders(network: &Gated) -> Cluster {
         joining.start().await;
         wait_for(joining.log(), "it votes", |status| status.voters.contains_key(&new)).await;
         cluster.replicas.push(joining);
-        let leader = cluster.leader().await;
-        cluster.replica(leader).log().remove(old).await.unwrap();
     }
     cluster.propose("after").await;
     cluster

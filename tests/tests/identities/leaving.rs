@@ -63,3 +63,17 @@ fn a_master_leaves_unless_that_costs_the_quorum() -> Result<()> {
         grep -x MESOS_NODE_ID=4 1/etc/mesoraft/master
         eventually 'mesoraft status && has_agents 2'"#])
 }
+
+#[test]
+fn a_master_that_joins_beside_a_dead_one_says_why_it_waits_and_votes_once_that_has_left() -> Result<()> {
+    run(&[r#"on 1 init --agent=false
+        for n in 2 3; do on $n join --agent=false $(token master); done
+        stop 3 master
+        on 4 join --agent=false $(token master) 2> progress & joining=$!
+        eventually "grep -F 'would raise the quorum from 2 to 3 while voters [3] do not respond' progress"
+        mesoraft members list | grep -E '^4 .* learner'
+        fails_with 'node 3 does not respond' mesoraft members transfer-leader 3
+        mesoraft identities revoke $NET.3
+        wait $joining
+        mesoraft members list | grep -E '^4 .* voter'"#])
+}

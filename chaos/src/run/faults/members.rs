@@ -96,6 +96,8 @@ async fn join(arena: &Arena, place: usize) -> Result<(), FaultError> {
     );
     arena.cluster.start_master(master).await?;
     master.keep(true);
+    // A joiner waits while the leader does not reach every voter.
+    pause(arena).await;
     let is_voter = arena
         .await_statuses(BACK_LIMIT, |statuses| {
             let leads = statuses.iter().filter(|(_, status)| status.role == "leader");

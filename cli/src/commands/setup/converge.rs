@@ -4,7 +4,7 @@ use std::fs::File;
 use std::net::{Ipv4Addr, SocketAddrV4};
 use std::time::Duration;
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result, bail, ensure};
 use client::{Encoding, MasterList, Operator, OperatorError};
 use enrollment::{Call, Denial, Role, Trust};
 use seams::Seams;
@@ -214,15 +214,19 @@ impl Service<'_> {
         if bundle.voters.contains_key(&node_id) {
             return Ok(());
         }
-        let (members, spares) = operator.admin()?.members_and_spares().await?;
+        let admin = operator.admin()?;
+        let (members, spares) = admin.members_and_spares().await?;
         let member = members
             .get(node_id)
-            .filter(|it| it.answers != Some(false) && it.lag.is_some());
-        ensure!(member.is_some(), "it is not a member yet");
-        ensure!(
-            spares.contains(&node_id) || (self.is_set("learner") && !self.is_set("spare")),
-            "it is still a learner; if that lasts, run `mesoraft members promote {node_id}`"
-        );
-        Ok(())
+            .filter(|it| it.answers != Some(false) && it.lag.is_some())
+            .context("it is not a member yet")?;
+        if spares.contains(&node_id) || (self.is_set("learner") && !self.is_set("spare")) {
+            return Ok(());
+        }
+        match admin.notices(&member.address).await {
+            Ok(notices) if !notices.is_empty() => bail!("it is still a learner: {}", notices.join("; ")),
+            // Behind NAT, a machine may not reach its own address.
+            _ => bail!("it is still a learner; if that lasts, `mesoraft members promote {node_id}` says why"),
+        }
     }
 }

@@ -5,14 +5,16 @@ use std::time::Duration;
 
 use openraft::async_runtime::watch::WatchReceiver;
 use seams::Peek;
+use tokio::time::Instant;
 
 use super::decision::join_error;
-use super::{ASK_TIMEOUT, ROUND_PAUSE};
+use super::{ASK_TIMEOUT, REPORT_DELAY, ROUND_PAUSE};
 use crate::config::ReplicaConfig;
 use crate::error::StartError;
 use crate::network::server::Context;
 use crate::network::{PeerError, proto, wire};
 use crate::status::counters::Event;
+use crate::status::notices::Matter;
 use crate::storage::log_store::ClusterRecord;
 
 /// For how long a change of the membership may take.
@@ -52,13 +54,19 @@ fn has_joined(context: &Context) -> bool {
 
 /// Becomes a learner, then a voter unless it is to stay a learner.
 pub(super) async fn run(context: &Context) {
-    let node_id = context.config.node_id;
+    let (node_id, notices, began) = (context.config.node_id, context.peers.notices(), Instant::now());
     while !has_joined(context) {
-        if let Err(error) = step(context).await {
-            tracing::info!(node_id, %error, "not joined yet; retrying");
+        match step(context).await {
+            Ok(()) => notices.settle(Matter::Joining),
+            Err(error) if began.elapsed() < REPORT_DELAY => tracing::info!(node_id, %error, "not joined yet; retrying"),
+            Err(error) => {
+                let text = format!("node {node_id} waits to complete its join: {error}");
+                notices.say(node_id, Matter::Joining, text);
+            }
         }
         tokio::time::sleep(ROUND_PAUSE).await;
     }
+    notices.settle(Matter::Joining);
     context.store.counters().count(Event::ClustersJoined);
     let role = if stays_learner(context) { "learner" } else { "voter" };
     tracing::info!(node_id, "joined the cluster as a {role}");

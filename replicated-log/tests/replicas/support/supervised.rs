@@ -50,16 +50,20 @@ impl Supervised {
 
     /// With the settings of node 1.
     pub(crate) async fn join(&mut self, node_id: NodeId, configure: impl Fn(&mut ReplicaConfig)) {
+        self.begin_join(node_id, configure);
+        let votes = !self.configs[&node_id].is_learner && !self.configs[&node_id].is_spare;
+        let has_joined = |it: Status| if votes { it.voters } else { it.learners }.contains_key(&node_id);
+        self.until("it has joined", || has_joined(self.status(node_id))).await;
+    }
+
+    pub(crate) fn begin_join(&mut self, node_id: NodeId, configure: impl Fn(&mut ReplicaConfig)) {
         let mut config = self.configs[&1].clone();
         (config.node_id, config.listen, config.memory_store) = (node_id, free_address(), Some(MemoryStore::new()));
         config.advertise = config.listen.to_string();
         config.join = std::mem::take(&mut config.initial_members).into_values().collect();
         configure(&mut config);
-        let votes = !config.is_learner && !config.is_spare;
         self.configs.insert(node_id, config);
         self.start(node_id);
-        let has_joined = |it: Status| if votes { it.voters } else { it.learners }.contains_key(&node_id);
-        self.until("it has joined", || has_joined(self.status(node_id))).await;
     }
 
     pub(crate) fn start(&mut self, node_id: NodeId) {
