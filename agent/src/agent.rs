@@ -63,7 +63,9 @@ pub enum AgentError {
     },
     /// The settings no longer fit what was registered.
     #[error(
-        "--{setting} changed from {former} to {present} since this agent was registered; restore it, or remove {path} to register as a new agent (run once with --recover=cleanup to kill its tasks first)"
+        "--{setting} changed from {former} to {present} since this agent was registered, as {path} records; restore it, or \
+         run once with --recover=cleanup, which kills its tasks and keeps its volumes under a new id. An addition needs only \
+         --reconfiguration_policy=additive"
     )]
     Incompatible {
         /// Which setting.
