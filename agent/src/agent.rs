@@ -163,11 +163,9 @@ impl Agent {
         let listens_on = server.local_addr().port();
         let own = SocketAddrV4::new(config.advertised_ip(), config.advertise_port.unwrap_or(listens_on));
         let pid = Upid::new(ACTOR_ID, own);
-        let registered = recovered.agent.as_ref().and_then(|agent| agent.info.as_ref());
-        let reserved = recovered
-            .agent
-            .as_ref()
-            .map_or(&[][..], |it| &it.checkpointed_resources);
+        let record = recovered.agent.as_ref();
+        let registered = record.and_then(|agent| agent.info.as_ref());
+        let reserved = record.map_or(&[][..], |it| &it.checkpointed_resources);
         let mut info = agent_info(&config, own, registered, host.capacity().for_tasks(&config, reserved))?;
         let cleans_up = config.cleans_up;
         let mut identity = Identity::new(&config, &recovered, host.fingerprint(), own, rebooted);

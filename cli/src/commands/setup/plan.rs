@@ -315,17 +315,11 @@ fn prepare(local: &Local, state: &State) -> Vec<Step> {
     }
     // The leader gives an agent's address or identity away only once that agent is silent.
     let is_in_the_way = local.role == Role::Agent && local.is_configured && (local.has_moved || !local.has_identity);
-    let steps: [(bool, fn(Role) -> Step); 3] = [
-        (
-            local.role.is_service() && (discards || sets_aside || is_obsolete || is_in_the_way),
-            Step::Stop,
-        ),
-        (sets_aside, Step::SetDataAside),
-        (discards, Step::DiscardIdentity),
+    let stops = local.role.is_service() && (discards || sets_aside || is_obsolete || is_in_the_way);
+    let steps = [
+        stops.then(|| Step::Stop(local.role.clone())),
+        sets_aside.then(|| Step::SetDataAside(local.role.clone())),
+        discards.then(|| Step::DiscardIdentity(local.role.clone())),
     ];
-    steps
-        .into_iter()
-        .filter(|it| it.0)
-        .map(|it| it.1(local.role.clone()))
-        .collect()
+    steps.into_iter().flatten().collect()
 }
