@@ -185,8 +185,10 @@ fn a_secured_cluster_works_by_names_alone_while_its_first_address_is_dead() -> R
         )?;
         start_service(site, mesoraft)?;
         site.expect(&format!("{mesoraft} tasks exec service -- cat stdout"), "started")?;
-        wait_for_voter(site, mesoraft, 4)?;
+        // A fourth voter would raise the quorum, so it waits for the removal of the dead one.
+        site.wait_for(&format!("{mesoraft} members list | grep -E '4:5150 +learner'"), "")?;
         site.wait_for(&format!("{mesoraft} members remove 1"), "")?;
+        wait_for_voter(site, mesoraft, 4)?;
         site.expect_failure(&format!("{mesoraft} status"), "masters@10.0.0.1:5050")?;
         let agents = site.expect(
             &format!("{mesoraft} agents list --master=zk://masters:2181/mesos"),
