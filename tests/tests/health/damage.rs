@@ -287,7 +287,7 @@ fn a_scrub_finds_a_flipped_bit_in_memory_and_even_a_single_master_recovers() -> 
 }
 
 #[test]
-fn a_restart_ends_damage_in_memory_while_repairs_are_paused() -> Result<()> {
+fn damage_in_memory_restarts_a_master_also_after_three_repairs() -> Result<()> {
     let mut cluster = filled(1, &["--snapshot_every=60"])?;
     for number in 5..8 {
         flip(&cluster, 0, "log", number)?;
@@ -295,12 +295,9 @@ fn a_restart_ends_damage_in_memory_while_repairs_are_paused() -> Result<()> {
     }
     flip_in_memory(&mut cluster, &value(3)[..11])?;
     run(&cluster, "mesoraft members scrub", false, "node 1: failed")?;
-    status_becomes(&cluster, &[0], 1, &["Restart this master", "#data-is-damaged"])?;
-    ensure!(session(&cluster, 0)?.get("/3")? != value(3));
+    serves(&cluster, 0, VALUES)?;
+    ensure!(cluster.masters[0].log_text().contains("restarting to repair"));
     write(&cluster, 0, VALUES..VALUES + 1)?;
-
-    ensure!(cluster.masters[0].terminate(PATIENCE)?.success());
-    cluster.masters[0].start()?;
     serves(&cluster, 0, VALUES + 1)?;
     status_becomes(&cluster, &[0], 0, &[])?;
     run(&cluster, "mesoraft members scrub", true, "node 1: no damage")?;
