@@ -16,7 +16,9 @@ from pathlib import Path
 from typing import Any
 
 # Libraries that current systems lack. Functions are bound lazily, so only those whose address is taken need a stub.
-STUB_LIBRARIES = "libcrypto.so.1.0.0 libssl.so.1.0.0 libcurl.so.4 libsvn_delta-1.so.1 libsvn_subr-1.so.1 libapr-1.so.0"
+STUB_LIBRARIES = ["libcurl.so.4", "libsvn_delta-1.so.1", "libsvn_subr-1.so.1", "libapr-1.so.0"]
+# In `openssl/lib` beside the library. They are stubbed too in a process without TLS.
+OPENSSL_LIBRARIES = ["libcrypto.so.1.0.0", "libssl.so.1.0.0"]
 STUB_FUNCTIONS = "GENERAL_NAME_free PEM_read_bio_RSAPrivateKey PEM_read_bio_RSA_PUBKEY RSA_free X509_NAME_free"
 STUB_VERSIONS = "OPENSSL_1.0.0 {global: *;}; OPENSSL_1.0.1 {}; OPENSSL_1.0.2 {}; CURL_OPENSSL_3 {};"
 
@@ -31,11 +33,14 @@ LIBC.dlopen.restype, LIBC.calloc.restype, LIBC.dlerror.restype = c_void_p, c_voi
 
 
 def load(path: str) -> CDLL:
+    has_tls = os.environ.get("LIBPROCESS_SSL_ENABLED") in ("true", "1")
+    for name in OPENSSL_LIBRARIES if has_tls else []:
+        CDLL(str(Path(path).with_name("openssl") / "lib" / name))
     with tempfile.TemporaryDirectory() as folder:
         stubs = (f"void {name}(void) {{ __builtin_trap(); }}" for name in STUB_FUNCTIONS.split())
         Path(folder, "stub.c").write_text("\n".join(stubs))
         Path(folder, "versions").write_text(STUB_VERSIONS)
-        for name in STUB_LIBRARIES.split():
+        for name in STUB_LIBRARIES + ([] if has_tls else OPENSSL_LIBRARIES):
             linker = f"-Wl,-soname={name},--version-script=versions"
             subprocess.run(["cc", "-shared", "-nostdlib", "stub.c", linker, "-o", name], cwd=folder, check=True)
             CDLL(f"{folder}/{name}")

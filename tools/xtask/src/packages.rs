@@ -302,9 +302,9 @@ pub(crate) const CONFORMANCE: &[Need] = &[
 
 /// For Apache's libmesos.
 pub(crate) const SASL: &[Need] = &[Need {
-    what: "libsasl2",
-    packages: &["libsasl2-2"],
-    present: || shell::quietly(Command::new("python3").args(["-c", "import ctypes; ctypes.CDLL('libsasl2.so.2')"])),
+    what: "libsasl2 with CRAM-MD5",
+    packages: &["libsasl2-2", "libsasl2-modules"],
+    present: || exist(&["/usr/lib/x86_64-linux-gnu/sasl2/libcrammd5.so"]),
 }];
 
 fn exist(paths: &[&str]) -> bool {

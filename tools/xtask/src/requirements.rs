@@ -33,6 +33,7 @@ const PACKAGES: &[(&[Need], Tests)] = &[
 const PROGRAMS: &[(&str, Install, Tests)] = &[
     ("MESORAFT_PYTHON", clients::install_python, &[""]),
     ("MESORAFT_LIBMESOS", apache::install, &["cluster::apache_"]),
+    ("MESORAFT_LIBMESOS", apache::install_with_tls, &["identities::apache_"]),
     (
         PREVIOUS.variable,
         || PREVIOUS.binary(),

@@ -4,7 +4,7 @@ use std::fs;
 use std::path::PathBuf;
 use std::process::Command;
 
-use anyhow::{Result, ensure};
+use anyhow::{Context, Result, ensure};
 
 use super::pip;
 use crate::{packages, shell};
@@ -14,6 +14,24 @@ const ARCHIVE_SHA256: &str = "1d376f20bca6d05ee8b90c1c123a452b28753497ccc2f1c80e
 const LIBRARY_SHA256: &str = "84d7ee9af27e912636b139de40257df1ee4f56c201de6bba834278aa1e8fd64c";
 /// pip 24.1 and later reject the package's version, which is not a standard one.
 const PIP: &str = "pip==23.2.1";
+/// The library was built for this series.
+const OPENSSL: &str = "openssl=1.0.2u";
+
+/// As [`install`], with the OpenSSL that its TLS needs. Only this needs micromamba.
+pub(crate) fn install_with_tls() -> Result<PathBuf> {
+    let library = install()?;
+    let prefix = library.with_file_name("openssl");
+    if !prefix.join("lib/libssl.so.1.0.0").exists() {
+        shell::must(shell::conda_forge(OPENSSL).arg(&prefix)).with_context(|| {
+            format!(
+                "the TLS of libmesos needs OpenSSL 1.0.2: put micromamba on the PATH, or libssl.so.1.0.0 and \
+                 libcrypto.so.1.0.0 into {}/lib",
+                prefix.display()
+            )
+        })?;
+    }
+    Ok(library)
+}
 
 /// Returns the path of the library.
 pub(crate) fn install() -> Result<PathBuf> {
