@@ -368,14 +368,18 @@ impl Args {
                 self.raft.spare,
             ),
         )?;
-        config.store = self.store.into_settings(&self.detection, &self.encryption)?;
+        let has_store = self.store.zk_store;
+        let store = self.store.into_settings(&self.detection, &self.encryption)?;
+        config.store = has_store.then(|| store.clone());
         let role = if self.raft.spare { "--spare" } else { "--learner" };
         if (self.learner || self.raft.spare) && (self.join.is_empty() || !self.initial_cluster.is_empty()) {
             bail!("{role} needs --join instead of --initial_cluster, whose members all vote");
         }
         config.is_learner = self.learner;
         config.backups = self.backups.settings();
-        config.relay = self.relay.settings(&self.detection)?;
+        config.relay = self
+            .relay
+            .settings(&self.detection, relay::own_addresses(self.ip, self.advertise_ip), store)?;
         policy::apply(&mut config, self.host.clone(), self.offers, &self.history);
         config.spare = self.raft.spare;
         config.replace_voter_after = self.raft.replace_voter_after.0;

@@ -403,6 +403,22 @@ impl MasterConfig {
         }
     }
 
+    pub(crate) fn local_clients(&self) -> Option<&crate::LocalClients> {
+        self.relay.as_ref()?.local.as_ref()
+    }
+
+    /// Whether it has the ZooKeeper store only because of `--relay_local`, so that the other masters may have none.
+    pub(crate) fn has_relay_store(&self) -> bool {
+        self.store.is_none() && self.local_clients().is_some()
+    }
+
+    /// The `host:port` of its HTTP port; `None` if the system chooses the port.
+    pub(crate) fn client_address(&self) -> Option<String> {
+        let ip = self.advertise_ip.unwrap_or(self.ip).to_string();
+        let port = self.advertise_port.unwrap_or(self.port);
+        (port != 0).then(|| format!("{}:{port}", self.hostname.as_ref().unwrap_or(&ip)))
+    }
+
     /// What this master says of its program.
     pub(crate) fn support(&self) -> replicated_log::Support {
         replicated_log::Support {

@@ -452,7 +452,13 @@ fn limits(config: &MasterConfig) -> Limits {
 
 /// Binds the detection port, where there shall be one.
 async fn open_detection(config: &MasterConfig, seams: Seams) -> Result<Option<Port>, StartError> {
-    let store = match config.store.clone() {
+    let of_relay = || {
+        let mut settings = config.local_clients()?.store.clone();
+        (settings.tls_port, settings.tls_only, settings.mutual_tls) = (None, false, None);
+        settings.sweeps_as_follower = true;
+        Some(settings)
+    };
+    let store = match config.store.clone().or_else(of_relay) {
         Some(settings) => Some(StoreService::open(config, settings, &seams).await?),
         None => None,
     };
@@ -519,9 +525,7 @@ fn log_config(config: &MasterConfig) -> ReplicaConfig {
     log.memory_store = config.memory_store.clone();
     log.support = config.support();
     log.large_files_since = Some(master_core::version::LARGE_FILES.since);
-    let client = advertised(config, SocketAddr::new(config.ip.into(), config.port)).address;
-    let host = config.hostname.clone().unwrap_or_else(|| client.ip().to_string());
-    log.client_address = (client.port() != 0).then(|| format!("{host}:{}", client.port()));
+    log.client_address = config.client_address();
     log.snapshot_every = config.snapshot_every;
     log.entries_kept = config.entries_kept;
     log.propose_timeout = config.propose_timeout;

@@ -7,6 +7,7 @@ mod interrupted_restore;
 mod joining;
 mod leaving;
 mod lifetime;
+mod relay;
 mod second_day;
 mod separation;
 mod verifiers;

@@ -97,7 +97,9 @@ impl EncryptionFlags {
         secrets_key: Option<PathBuf>,
     ) -> anyhow::Result<(Seams, CertificateSource)> {
         config.has_identity = self.api.folder().identity().is_some_and(|it| it.has_identity());
+        let local = config.relay.as_ref().and_then(|it| it.local.as_ref());
         let api = self.api.settings(false)?.map(|settings| Settings {
+            plain_from: local.map(|it| it.addresses.clone()).unwrap_or_default(),
             handshake_threads: std::thread::available_parallelism().ok(),
             ..settings
         });

@@ -15,7 +15,7 @@ static DEFAULT: StoreSettings = StoreSettings::DEFAULT;
 pub(super) struct StoreFlags {
     /// Serve a complete, writable ZooKeeper on --zk_port, for the frameworks' own state and elections
     #[arg(long, switch = false)]
-    zk_store: bool,
+    pub(super) zk_store: bool,
 
     /// Additional port for ZooKeeper clients with TLS, usually 2281; uses the certificates of the HTTP port
     #[arg(long, setting = "PORT", requires = "zk_store")]
@@ -75,12 +75,11 @@ pub(super) struct StoreFlags {
 }
 
 impl StoreFlags {
-    /// `None` without `--zk_store`.
     pub(super) fn into_settings(
         self,
         detection: &DetectionFlags,
         encryption: &EncryptionFlags,
-    ) -> anyhow::Result<Option<StoreSettings>> {
+    ) -> anyhow::Result<StoreSettings> {
         let mut settings = StoreSettings::default();
         settings.tls_port = self.zk_tls_port;
         settings.tls_only = self.zk_tls_only;
@@ -103,6 +102,6 @@ impl StoreFlags {
         if let Some(watches) = detection.zk_max_watches_per_session {
             settings.watches_per_session_max = watches as u64;
         }
-        Ok(self.zk_store.then_some(settings))
+        Ok(settings)
     }
 }

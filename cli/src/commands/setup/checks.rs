@@ -1,5 +1,6 @@
 //! What is checked before anything is changed.
 
+use std::collections::BTreeMap;
 use std::io::ErrorKind;
 use std::net::{Ipv4Addr, TcpListener};
 use std::path::Path;
@@ -60,13 +61,16 @@ fn ports(service: &Service<'_>, address: Ipv4Addr) -> Result<()> {
         Role::Agent => vec![service.port()?],
         _ => vec![service.port()?, settings.parsed("programs_port")?.unwrap_or(5061)],
     };
-    for (flag, default) in [("zk_port", 2181), ("zk_tls_port", 2281)] {
-        let is_added = service.role == Role::Master && service.machine.kubernetes;
-        ports.extend(
-            settings
-                .parsed(flag)?
-                .map_or(is_added.then_some(default), |port| (!is_running).then_some(port)),
-        );
+    let mut added = BTreeMap::new();
+    if service.role == Role::Master && service.machine.kubernetes {
+        added.extend([("zk_port", 2181), ("zk_tls_port", 2281)]);
+    }
+    if service.is_relay() {
+        added.extend(service.relay_ports()?);
+    }
+    for flag in ["zk_port", "zk_tls_port", "relay_zk_port"] {
+        let configured = settings.parsed(flag)?;
+        ports.extend(configured.map_or(added.get(flag).copied(), |port| (!is_running).then_some(port)));
     }
     for port in ports {
         match TcpListener::bind((address, port)) {

@@ -123,9 +123,12 @@ impl Service<'_> {
         let is_empty = !self.has_data() && !bundle.voters.is_empty();
         if is_empty || !self.has_cluster() || self.settings.parsed("node_id")?.unwrap_or(1) != node_id {
             self.settings.set("node_id", node_id);
+            // The manual names a relay's ports, whatever those of the voters.
+            let is_relay = self.is_relay();
             admission
                 .flags
                 .iter()
+                .filter(|(flag, _)| !is_relay || *flag != "zk_port")
                 .for_each(|(flag, value)| self.settings.set(flag, value));
             if !bundle.voters.is_empty() {
                 self.join_through(bundle);
@@ -149,6 +152,9 @@ impl Service<'_> {
         if self.machine.spare {
             self.settings.unset("learner");
             self.settings.set("spare", true);
+        }
+        if self.machine.relay {
+            self.configure_relay(bundle, is_first_time)?;
         }
         if self.machine.kubernetes {
             let store = [

@@ -78,6 +78,10 @@ pub(super) async fn converge(command: &impl Command, machine: &Machine) -> Resul
     let cluster = survey::consult(machine, address, &session, &mut locals).await?;
     let plan = plan::decide(&command.flags()?, &locals, &cluster).map_err(anyhow::Error::msg)?;
     run.execute(&plan, Some(&session)).await?;
+    let master = machine.service(Role::Master)?;
+    if master.is_relay() && master.identity.has_identity() {
+        master.describe_relay(address)?;
+    }
     let operator = machine.identity(&Role::Operator);
     if operator.has_identity() && !machine.is_system() {
         say(&format!(

@@ -26,7 +26,7 @@ pub(crate) struct Args {
     #[arg(long = "token_file", value_name = "FILE", conflicts_with = "token")]
     token_file: Option<PathBuf>,
     /// Only write the identity into this directory, and configure no service [default for clients: ~/.config/mesoraft]
-    #[arg(long = "dir", value_name = "DIR", conflicts_with_all = ["root", "kubernetes", "agent", "spare"])]
+    #[arg(long = "dir", value_name = "DIR", conflicts_with_all = ["root", "kubernetes", "agent", "spare", "relay"])]
     dir: Option<PathBuf>,
     /// Reach the masters at these addresses, such as a tunnel's, instead of the token's. A client keeps using a tunnel
     #[arg(long = "master", value_name = "MASTERS", value_delimiter = ',')]
@@ -34,6 +34,10 @@ pub(crate) struct Args {
     /// Make the master a spare, which votes only in place of a voter that has failed
     #[arg(long = "spare")]
     spare: bool,
+    /// Serve this machine's schedulers: hide failovers from them, and give them plain text and the ZooKeeper store. It
+    /// needs a master's token, and the machine gets a master's trust; a new one never votes, and runs no agent
+    #[arg(long = "relay", conflicts_with = "spare")]
+    relay: bool,
     #[command(flatten)]
     machine: Machine,
 }
@@ -56,7 +60,7 @@ pub(crate) fn main(mut args: Args) -> Result<ExitCode> {
         .map(|it| JoinToken::parse(&it))
         .transpose()
         .map_err(anyhow::Error::msg)?;
-    args.machine.spare = args.spare;
+    (args.machine.spare, args.machine.relay) = (args.spare, args.relay);
     let mut join = Join {
         token,
         contacts: Contacts::default(),
@@ -104,6 +108,7 @@ impl Join {
             ("--agent", machine.agent.is_some()),
             ("--kubernetes", machine.kubernetes),
             ("--spare", machine.spare),
+            ("--relay", machine.relay),
         ];
         if let Some((flag, _)) = needless.iter().find(|it| it.1) {
             bail!("{flag} does not apply to the role {}", role.name());

@@ -27,7 +27,7 @@ pub(super) struct Machine {
     /// Further DNS names and addresses for this master's certificates
     #[arg(long = "hosts", value_name = "HOSTS", value_delimiter = ',')]
     pub(super) hosts: Vec<String>,
-    /// Run an agent beside the master [default: true, unless this machine has joined without one]
+    /// Run an agent beside the master [default: true, unless it is a relay or has joined without one]
     #[arg(long = "agent", value_name = "BOOL")]
     pub(super) agent: Option<bool>,
     /// Prepare for `mesoraft kubernetes create`: a master gets a manager and the ZooKeeper store, an agent can become a node
@@ -36,6 +36,9 @@ pub(super) struct Machine {
     /// `join --spare`.
     #[arg(skip)]
     pub(super) spare: bool,
+    /// `join --relay`.
+    #[arg(skip)]
+    pub(super) relay: bool,
     /// Keep etc/ and var/ below this directory, and start the services without systemd
     #[arg(long = "root", value_name = "DIR", default_value = "/", value_parser = |text: &str| std::path::absolute(text))]
     root: PathBuf,
@@ -53,6 +56,7 @@ impl Machine {
             agent: None,
             kubernetes: false,
             spare: false,
+            relay: false,
             root,
             timeout,
         }
@@ -65,6 +69,7 @@ impl Machine {
             agent: self.agent,
             kubernetes: self.kubernetes,
             spare: self.spare,
+            relay: self.relay,
             has_hosts: !self.hosts.is_empty(),
         }
     }

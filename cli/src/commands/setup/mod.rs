@@ -12,6 +12,7 @@ pub(crate) mod join;
 pub(crate) mod leave;
 mod machine;
 mod plan;
+mod relay;
 mod removal;
 mod service;
 mod settings;

@@ -13,6 +13,7 @@ pub(super) struct Flags {
     pub(super) agent: Option<bool>,
     pub(super) kubernetes: bool,
     pub(super) spare: bool,
+    pub(super) relay: bool,
     pub(super) has_hosts: bool,
 }
 
@@ -142,7 +143,7 @@ pub(super) fn decide(flags: &Flags, machine: &Locals, cluster: &Cluster) -> Resu
 fn wanted_roles(flags: &Flags, [master, agent, manager, operator]: &Locals) -> Vec<Role> {
     let has_master_token = flags.token == Some(Role::Master);
     let has_master = has_master_token || master.has_identity;
-    let adds_agent = flags.token == Some(Role::Agent) || (has_master_token && !operator.has_identity);
+    let adds_agent = flags.token == Some(Role::Agent) || (has_master_token && !operator.has_identity && !flags.relay);
     let is_wanted = [
         has_master,
         flags.agent.unwrap_or(agent.has_identity || adds_agent),
@@ -156,6 +157,7 @@ fn wanted_roles(flags: &Flags, [master, agent, manager, operator]: &Locals) -> V
 fn check_flags(flags: &Flags, roles: &[Role]) -> Result<(), String> {
     let of_masters = [
         ("--spare", flags.spare),
+        ("--relay", flags.relay),
         ("--hosts", flags.has_hosts),
         ("--agent=false", flags.agent == Some(false)),
     ];

@@ -92,6 +92,7 @@ impl Service<'_> {
                 self.settings.unset(flag);
             }
         }
+        self.unconfigure_relay();
         MEMBERSHIP.iter().for_each(|flag| self.settings.unset(flag));
         self.save_for_next_start()?;
         remove_directory(self.identity.path())

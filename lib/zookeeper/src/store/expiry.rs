@@ -244,7 +244,9 @@ impl Server {
     }
 
     fn sweep(&mut self, now: Instant) {
-        if !self.leads || self.timers.sweeps_pending > 0 || now - self.timers.swept_at < self.settings.sweep_interval {
+        let is_in_charge = self.leads || self.settings.sweeps_as_follower;
+        if !is_in_charge || self.timers.sweeps_pending > 0 || now - self.timers.swept_at < self.settings.sweep_interval
+        {
             return;
         }
         for path in self.tree.expired_nodes(self.time_ms()).take(SWEEPS_MAX) {

@@ -33,6 +33,8 @@ pub struct Settings {
     pub session_timeout_max: Duration,
     /// `--zk_sweep_interval`: how often empty containers and expired TTL nodes are deleted.
     pub sweep_interval: Duration,
+    /// Whether this master does that also while it does not lead, because the leader may have no store.
+    pub sweeps_as_follower: bool,
     /// `--zk_max_node_bytes`.
     pub node_bytes_max: u64,
     /// `--zk_max_total_bytes`.
@@ -63,6 +65,7 @@ impl Settings {
         session_timeout_min: Duration::from_secs(4),
         session_timeout_max: Duration::from_secs(40),
         sweep_interval: Duration::from_secs(60),
+        sweeps_as_follower: false,
         node_bytes_max: 1 << 20,
         total_bytes_max: 1 << 30,
         nodes_max: 2_000_000,

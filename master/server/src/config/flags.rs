@@ -127,6 +127,7 @@ impl MasterConfig {
             flags.insert("follower_mode", "relay".to_owned());
             flags.insert("relay_timeout", duration(relay.timeout));
             flags.insert("relay_zk_store", relay.serves_store.to_string());
+            flags.insert("relay_local", relay.local.is_some().to_string());
             flags.extend(
                 relay
                     .detection

@@ -28,6 +28,11 @@ pub(super) async fn forward(
     if !leads && !context.service.members.contains(target) {
         return unavailable("the request is not for a voter of this cluster");
     }
+    send(client, target, request).await
+}
+
+/// [`forward`] to any member.
+pub(super) async fn send(client: &HttpClient, target: &str, request: &HttpRequest) -> HttpResponse {
     let exchange = async {
         let response = client.request(target, outbound(request)).await?;
         answer(response, request.method == "HEAD", std::future::pending()).await

@@ -83,7 +83,7 @@ fn decode<T: DeserializeOwned>(path: &str, node: &Node) -> Result<T, Answer> {
 pub(super) fn overview(context: &Context, rights: &Rights) -> Result<Overview, Answer> {
     let (published, mut overview) = (context.published.load(), Overview::default());
     let tree = published.registry.zookeeper();
-    overview.has_store = context.store.is_some();
+    overview.has_store = context.config.store.is_some();
     overview.active = tree.node(LEADER).map(|node| decode(LEADER, node)).transpose()?;
     for (_, node) in tree.children(MANAGERS) {
         overview.managers.push(decode(MANAGERS, node)?);

@@ -41,8 +41,14 @@ const WATCH: &str = "mesoraft-watch";
 /// Shorter than the clients' timeout, after which they turn to another master.
 const WATCH_TIME: Duration = Duration::from_secs(1);
 
-/// `/redirect`: where the leader is, also when it is this replica.
+const PATH: &str = "/master/redirect";
+
+/// `/redirect`: where the leader is, also when it is this replica. A relay poses as the leader.
 pub(super) async fn redirect(context: &Context, path: &str, request: &HttpRequest) -> HttpResponse {
+    let own = format!("{}:{}", context.hostname, context.pid.address.port());
+    if path == PATH && crate::relay::keeps_client(&context.config, request) {
+        return HttpResponse::redirect(format!("//{own}"));
+    }
     let mut leader = context.leader.subscribe();
     if let Some(lost) = request.headers.get(LOST) {
         let is_other = |view: &LeaderView| !matches!(view, LeaderView::Elsewhere { address, .. } if address == lost);
@@ -55,11 +61,10 @@ pub(super) async fn redirect(context: &Context, path: &str, request: &HttpReques
         Box::pin(context.stopping.run_until_cancelled(changed)).await;
     }
     let view = leader::known(&mut leader, context.config.follower_wait).await;
-    let own = format!("{}:{}", context.hostname, context.pid.address.port());
     let (address, term) = match view {
         LeaderView::Unknown => return HttpResponse::text(503, "No leader elected"),
         // The one route that takes no rest, not even a slash.
-        _ if path != "/master/redirect" => return HttpResponse::status(404),
+        _ if path != PATH => return HttpResponse::status(404),
         LeaderView::Elsewhere { address, term } => (address, term),
         LeaderView::Here { term } => (own.clone(), term),
     };

@@ -27,6 +27,7 @@ use crate::health::rejected_subscriptions::Applicant;
 use crate::leadership::peers::names;
 use crate::leadership::unavailable;
 use crate::relay;
+use crate::replication::agreement;
 use crate::security::authentication::Realm;
 
 /// Pause before this replica is asked again after it has answered that another leads and does not yet know who.
@@ -96,6 +97,14 @@ impl Edge {
         let Some((&route, rest)) = root.or_else(|| self.routes.lookup(&request.path)) else {
             return HttpResponse::status(404);
         };
+        let has_rest = !rest.is_empty();
+        // Not for the calls of operators, the web UI, or enrollment, which would hand out the password.
+        if let Some(local) = self.context.config.local_clients()
+            && matches!(route.realm(), Some(Realm::Scheduler | Realm::Readonly))
+            && route != Route::Page
+        {
+            local.lend_to_request(&mut request);
+        }
         // Before anything else, on followers too: who does not prove his principal reaches nothing.
         let config = &self.context.config;
         let principal = match self.authenticate(route, &request) {
@@ -126,7 +135,7 @@ impl Edge {
                 return refusal;
             }
         };
-        if route == Route::Prometheus && !rest.is_empty() {
+        if route == Route::Prometheus && has_rest {
             return HttpResponse::status(404);
         }
         if let Some(rejection) = libprocess::reject_cross_origin(
@@ -207,6 +216,13 @@ impl Edge {
                 return redirect::redirect(&self.context, &self.routes.rewrite(&request.path), &request).await;
             }
             Route::Page | Route::PageAction => return Box::pin(self.page(route, request, caller)).await,
+            // The leader may have no store, and then forwards these.
+            Route::ZkNodes | Route::ZkImport if self.context.config.has_relay_store() => {
+                return match Box::pin(self.answer_operator(route, request, caller)).await {
+                    Answer::Response(response) => response,
+                    Answer::AskLeader => unavailable("no quorum confirms the relay's state"),
+                };
+            }
             _ => {}
         }
         self.ask_leader(route, request, caller).await
@@ -233,7 +249,7 @@ impl Edge {
         let deadline = Instant::now() + patience;
         let forwarder = match route {
             Route::Page | Route::PageAction => Some(&self.web.forwarder),
-            _ => (self.context.config.follower_mode == FollowerMode::Proxy).then_some(&self.forwarder),
+            _ => self.proxies(route, &request).then_some(&self.forwarder),
         };
         let mut leader = self.context.leader.subscribe();
         loop {
@@ -277,6 +293,16 @@ impl Edge {
         }
     }
 
+    /// Whether the client must not be redirected.
+    fn proxies(&self, route: Route, request: &HttpRequest) -> bool {
+        let config = &self.context.config;
+        config.follower_mode == FollowerMode::Proxy
+            // It may speak plain text, which the leader rejects.
+            || config.local_clients().is_some_and(|it| it.includes(request.peer.ip()))
+            // Singularity reads this from the master that it has subscribed at.
+            || (route == Route::State && config.relay.is_some() && relay::user_agent(request).is_some())
+    }
+
     /// `None` if nothing was carried out, and the client is to be redirected.
     async fn detour(&self, request: &HttpRequest, leader: &str, term: u64) -> Option<HttpResponse> {
         let (detours, view) = (&self.context.service.detours, self.context.leader.subscribe());
@@ -314,6 +340,13 @@ impl Edge {
                 quota::endpoint(&self.context, caller, &path, request).await
             }
             Route::Operation(endpoint) => operations::endpoint(&self.context, endpoint, request, caller).await,
+            Route::ZkNodes | Route::ZkImport
+                if self.context.store.is_none()
+                    && let Some(relay) = agreement::store_relay(&self.context) =>
+            {
+                // The relay audits it.
+                gateway::send(&self.web.client, &relay, &request).await.into()
+            }
             Route::ZkNodes => zookeeper::nodes(&self.context, caller, &request).await,
             Route::ZkImport => zookeeper::import(&self.context, caller, &request).await.into(),
             Route::KubernetesAuthorize => kubernetes::authorize(&self.context, caller, &request).await,

@@ -44,7 +44,7 @@ macro_rules! stat {
 pub(super) fn store_is_off() -> HttpResponse {
     HttpResponse::text(
         409,
-        "The ZooKeeper store is off: start all masters with --zk_port and --zk_store",
+        "The ZooKeeper store is off: start a relay from `mesoraft join --relay`, or all masters with --zk_port and --zk_store",
     )
 }
 

@@ -1,4 +1,5 @@
-//! `--relay_zk_port`: a ZooKeeper port whose leader node names this relay. It is read-only without `--relay_zk_store`.
+//! `--relay_zk_port`: a ZooKeeper port whose leader node names this relay. It is read-only, except with `--relay_zk_store`
+//! and for the clients of `--relay_local`.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -9,6 +10,7 @@ use seams::{BoxStream, Seams};
 use tokio::sync::watch;
 use zookeeper_server::Store;
 
+use super::{PlainAccess, PlainPolicy};
 use crate::config::MasterConfig;
 use crate::master::StartError;
 
@@ -28,12 +30,20 @@ pub(super) struct DetectionPort {
 }
 
 #[derive(Debug)]
-struct ToStore(Option<Store>);
+struct ToStore {
+    store: Option<Store>,
+    policy: PlainPolicy,
+    serves_all: bool,
+}
 
 impl Delegate for ToStore {
     fn take(&self, stream: BoxStream, peer: SocketAddr) -> Option<BoxStream> {
-        let Some(store) = &self.0 else { return Some(stream) };
-        store.accept_relayed(stream, peer);
+        let Some(store) = &self.store else { return Some(stream) };
+        match self.policy.access(peer) {
+            PlainAccess::AsConfigured if !self.serves_all => return Some(stream),
+            PlainAccess::AsConfigured | PlainAccess::Local => store.accept_relayed(stream, peer),
+            PlainAccess::Closed => {}
+        }
         None
     }
 
@@ -52,12 +62,17 @@ impl DetectionPort {
     ) -> Result<Self, StartError> {
         let address = SocketAddr::new(config.ip.into(), port);
         let serving = watch::Sender::new(Serving::default());
+        let delegate = ToStore {
+            store: store.clone(),
+            policy: PlainPolicy::new(config),
+            serves_all: config.relay.as_ref().is_some_and(|it| it.serves_store),
+        };
         let starting = Server::start_with_delegate(
             seams.clone(),
             address,
             LIMITS,
             serving.subscribe(),
-            Some(Arc::new(ToStore(store.clone()))),
+            Some(Arc::new(delegate)),
         );
         // The store's clients must not take the master's threads.
         let server = match config
@@ -93,10 +108,10 @@ impl DetectionPort {
     }
 
     fn serve(&self, tree: Option<Arc<Tree>>) {
-        match &self.store {
-            Some(store) => store.set_relay(tree),
-            None => drop(self.serving.send_replace(Serving { tree, leads: false })),
+        if let Some(store) = &self.store {
+            store.set_relay(tree.clone());
         }
+        self.serving.send_replace(Serving { tree, leads: false });
     }
 
     /// Closes all sessions, so that clients try another relay. Returns whether a node was published.

@@ -100,8 +100,10 @@ pub(super) async fn serve(
 ) {
     let (exits, mut exited) = mpsc::channel(EXITED_QUEUED);
     let (mut is_stopping, mut confirmed_at) = (relay.is_stopping.subscribe(), relay.confirmed_at.subscribe());
+    let local = relay.settings.local.as_ref();
+    let seams = local.map_or_else(|| context.seams.clone(), |it| it.driver_seams(&context.seams));
     let mut drivers = Drivers {
-        links: Links::new(context.seams.clone(), context.pid.address, exits),
+        links: Links::new(seams, context.pid.address, exits),
         // Random, so that it differs between members and runs. The zxid made from it must fit into 63 bits.
         generation: context.seams.random_u64() >> 8,
         context,
@@ -326,6 +328,14 @@ impl Drivers {
             // The driver repeats it.
             return Ok(None);
         }
+        let local = self.relay.settings.local.as_ref();
+        let loan = (local.filter(|_| standing == Standing::Unproved))
+            .and_then(|it| it.lend_to_driver(&self.context, from, message));
+        let standing = (loan.as_ref()).map_or(standing, |it| Standing::Proved(it.principal.clone()));
+        let watch = |has_left: &PeerClosed| match loan {
+            Some(loan) => has_left.valid_while(loan.is_valid),
+            None => self.authentications.watch(&self.context, from, message, has_left),
+        };
         let claimed = subscribe.framework_info.principal.as_deref();
         let principal = driver_principal(&self.context, from, standing, claimed)?.map(|it| it.to_string());
         self.context
@@ -333,12 +343,11 @@ impl Drivers {
             .forget(&Applicant::new(*from.address.ip(), Some(&subscribe.framework_info)));
         let is_same = |it: &Connected| it.actor == message.to && it.principal == principal && !it.has_left.is_closed();
         if let Some(driver) = self.connected.get(from).filter(|it| is_same(it)) {
-            self.authentications
-                .watch(&self.context, from, message, &driver.has_left);
+            watch(&driver.has_left);
             return Ok(Some(Request::Subscribe(Box::new(subscribe), force)));
         }
         let (id, has_left) = (Uuid::from_bytes(self.context.seams.random_uuid()), PeerClosed::new());
-        self.authentications.watch(&self.context, from, message, &has_left);
+        watch(&has_left);
         let link = self.links.link(from.address);
         let scheduler = Scheduler {
             open: Open {

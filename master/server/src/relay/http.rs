@@ -11,12 +11,25 @@ use super::Relay;
 use super::frames::Open;
 use super::session::{Request, Scheduler, Session};
 use crate::actor::Context;
+use crate::config::MasterConfig;
 use crate::leadership::frameworks::stream::EventStream;
 use crate::leadership::frameworks::subscriber::Subscriber;
 use crate::leadership::{SchedulerCall, stream_response, unavailable};
 
 /// On the SUBSCRIBE of a client that follows the leader itself.
 const DIRECT: &str = "Mesoraft-Direct";
+
+/// `None` for a client that follows the leader itself. mesoraft's agents and clients send no `User-Agent`, in any release.
+pub(crate) fn user_agent(request: &HttpRequest) -> Option<&str> {
+    let headers = &request.headers;
+    headers.get("User-Agent").filter(|_| !headers.contains(DIRECT))
+}
+
+/// Whether `/redirect` names this master, because a scheduler may be asking before it subscribes. Load balancers and
+/// scripts look for the leader at the voters, so those keep only Java's client, which is Singularity's.
+pub(crate) fn keeps_client(config: &MasterConfig, request: &HttpRequest) -> bool {
+    config.relay.is_some() && user_agent(request).is_some_and(|it| config.is_learner || it.starts_with("Java/"))
+}
 
 /// A subscription, as its calls find it.
 #[derive(Clone, Debug)]

@@ -16,6 +16,7 @@ mod drivers;
 mod frames;
 mod http;
 mod ledger;
+mod local;
 mod machine;
 mod offers;
 mod session;
@@ -40,9 +41,13 @@ use uuid::Uuid;
 use self::detection::DetectionPort;
 pub(crate) use self::drivers::{is_actor, without_actor};
 pub(crate) use self::frames::{Attempt, KnownTask, OfferSource, Rank};
+pub(crate) use self::http::{keeps_client, user_agent};
+pub use self::local::LocalClients;
+pub(crate) use self::local::{PlainAccess, PlainPolicy};
 use crate::actor::{self, Context};
 use crate::config::{ConfigError, MasterConfig};
 use crate::master::StartError;
+use crate::security::exposure::Protection;
 
 /// Between two proofs that there is a quorum, and after one that failed.
 const PROOF_INTERVAL: Duration = Duration::from_secs(1);
@@ -62,6 +67,8 @@ pub struct RelaySettings {
     pub detection: Option<(u16, ZnodePath)>,
     /// `--relay_zk_store`: that port also serves the ZooKeeper store.
     pub serves_store: bool,
+    /// `--relay_local`.
+    pub local: Option<LocalClients>,
 }
 
 impl Default for RelaySettings {
@@ -70,6 +77,7 @@ impl Default for RelaySettings {
             timeout: Duration::from_secs(15),
             detection: None,
             serves_store: false,
+            local: None,
         }
     }
 }
@@ -119,17 +127,20 @@ impl Opened {
         if !(2 * PROOF_INTERVAL..=Duration::from_secs(3600)).contains(&settings.timeout) {
             return Err(ConfigError::new("relay_timeout", "must be between 2secs and 1hrs").into());
         }
-        let store = store.filter(|_| settings.serves_store);
-        if settings.serves_store && (store.is_none() || settings.detection.is_none()) {
+        if settings.local.is_some() && config.encryption.api == Protection::Mutual {
+            return Err(ConfigError::new("relay_local", "conflicts with --ssl_require_client_cert").into());
+        }
+        if settings.serves_store && (config.store.is_none() || settings.detection.is_none()) {
             return Err(ConfigError::new("relay_zk_store", "needs --zk_store and --relay_zk_port").into());
         }
-        if store.as_ref().is_some_and(|it| it.settings().tls_only) {
+        if settings.serves_store && config.store.as_ref().is_some_and(|it| it.tls_only) {
             return Err(ConfigError::new(
                 "relay_zk_store",
-                "conflicts with --zk_tls_only: libmesos finds the relay without TLS",
+                "conflicts with --zk_tls_only: libmesos finds the relay without TLS; use --relay_local",
             )
             .into());
         }
+        let store = store.filter(|_| settings.serves_store || settings.local.is_some());
         let port = match &settings.detection {
             Some((port, path)) => Some(DetectionPort::open(config, *port, path, seams, store).await?),
             None => None,

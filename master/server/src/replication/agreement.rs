@@ -36,6 +36,9 @@ pub(crate) struct Description {
     /// A summary of the file, with its hash. Releases up to 0.5.0 send none.
     #[serde(skip_serializing_if = "Option::is_none")]
     initial_state: Option<String>,
+    /// The `host:port` of a relay that has the ZooKeeper store without `--zk_store`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    store_relay: Option<String>,
 }
 
 impl Description {
@@ -48,6 +51,7 @@ impl Description {
             initial_state: config.initial_state.as_ref().map(ToString::to_string),
             holds_version: config.hold_cluster_version,
             whitelist: None,
+            store_relay: config.has_relay_store().then(|| config.client_address()).flatten(),
             flags: flags.map(|(name, value)| (name.to_owned(), value)).collect(),
         }
     }
@@ -80,6 +84,12 @@ pub(crate) fn version_holders(context: &Context, descriptions: &BTreeMap<u64, St
         .iter()
         .filter_map(|(node_id, text)| holds(text).then_some(*node_id));
     described.chain(context.log.version_holders()).collect()
+}
+
+/// A responding member that serves the ZooKeeper store to its own host; `None` unless this master leads.
+pub(crate) fn store_relay(context: &Context) -> Option<String> {
+    let mut descriptions = context.log.descriptions().into_values();
+    descriptions.find_map(|text| serde_json::from_str::<Description>(&text).ok()?.store_relay)
 }
 
 /// The `--initial_state` of each voter that has one; empty unless this master leads.

@@ -84,7 +84,7 @@ pub(crate) fn warnings(config: &MasterConfig) -> Vec<String> {
 
 /// As [`warnings`], if anonymous clients can write at the top of the ZooKeeper store.
 pub(crate) fn open_store(context: &Context) -> Option<String> {
-    let (config, settings) = (&context.config, context.store.as_ref()?.settings());
+    let (config, settings) = (&context.config, context.config.store.as_ref()?);
     let is_mutual = settings.mutual_tls.is_some() || config.encryption.api == Protection::Mutual;
     if config.ip.is_loopback() || (settings.tls_only && is_mutual) {
         return None;

@@ -21,6 +21,7 @@ use zookeeper_tree::{Announce, Tree};
 use crate::actor::Context;
 use crate::config::{ConfigError, MasterConfig};
 use crate::master::StartError;
+use crate::relay::{PlainAccess, PlainPolicy};
 use crate::security::exposure::Protection;
 
 /// A new cluster reaches the store's version moments after its first election. Serving read-only meanwhile would make
@@ -45,23 +46,27 @@ pub(crate) struct StoreService {
 #[derive(Debug)]
 struct PlainPort {
     store: Store,
-    is_read_only: AtomicBool,
+    policy: PlainPolicy,
+    /// Why other hosts do not get the store here, as a remedy.
+    restriction: Option<&'static str>,
+    /// Whether the cluster version is known to lack the store.
+    is_unsupported: AtomicBool,
 }
 
 impl Delegate for PlainPort {
     fn take(&self, stream: BoxStream, peer: SocketAddr) -> Option<BoxStream> {
-        if self.is_read_only.load(Ordering::Relaxed) {
-            return Some(stream);
+        match self.policy.access(peer) {
+            PlainAccess::Closed => {}
+            PlainAccess::AsConfigured if self.restriction.is_some() => return Some(stream),
+            _ if self.is_unsupported.load(Ordering::Relaxed) => return Some(stream),
+            PlainAccess::AsConfigured | PlainAccess::Local => self.store.accept(stream, peer),
         }
-        self.store.accept(stream, peer);
         None
     }
 
     fn remedy(&self) -> &'static str {
-        match self.store.settings().tls_only {
-            true => "connect to --zk_tls_port, because --zk_tls_only is set",
-            false => "upgrade the other masters, so that --zk_store takes effect",
-        }
+        self.restriction
+            .unwrap_or("upgrade the other masters, so that --zk_store takes effect")
     }
 }
 
@@ -76,7 +81,14 @@ impl StoreService {
             .validate()
             .map_err(|(flag, problem)| ConfigError::new(flag, problem))?;
         let detection = config.detection.as_ref();
-        let detection = detection.ok_or_else(|| ConfigError::new("zk_store", "needs --zk_port, usually 2181"))?;
+        let (flag, restriction) = match &config.store {
+            None => ("relay_local", Some("connect from a relay's host, or set --zk_store")),
+            Some(_) => (
+                "zk_store",
+                (settings.tls_only).then_some("connect to --zk_tls_port, because --zk_tls_only is set"),
+            ),
+        };
+        let detection = detection.ok_or_else(|| ConfigError::new(flag, "needs --zk_port, usually 2181"))?;
         if settings.tls_port.is_some() && config.encryption.api == Protection::Plain {
             return Err(ConfigError::new("zk_tls_port", "needs TLS on the HTTP port; set --tls_dir").into());
         }
@@ -97,7 +109,9 @@ impl StoreService {
         }
         let plain_port = Arc::new(PlainPort {
             store: store.clone(),
-            is_read_only: settings.tls_only.into(),
+            policy: PlainPolicy::new(config),
+            restriction,
+            is_unsupported: false.into(),
         });
         Ok(StoreService {
             store,
@@ -158,7 +172,7 @@ impl StoreService {
         }
     }
 
-    /// Tells the store who leads. Returns whether `--zk_port` serves read-only leader detection instead of the store.
+    /// Tells the store who leads. Returns whether any client of `--zk_port` gets read-only leader detection instead of the store.
     pub(crate) fn update(&mut self, serving: &Serving, registry: &Registry) -> bool {
         self.is_supported = registry.has(ZOOKEEPER_STORE);
         let leader = serving
@@ -174,16 +188,16 @@ impl StoreService {
         if serving.tree.is_some() {
             self.first_leader.get_or_insert_with(Instant::now);
         }
-        let is_read_only = self.store.settings().tls_only || (!self.is_supported && self.is_settled());
+        let is_unsupported = !self.is_supported && self.is_settled();
         match (
-            self.plain_port.is_read_only.swap(is_read_only, Ordering::Relaxed),
-            is_read_only,
+            self.plain_port.is_unsupported.swap(is_unsupported, Ordering::Relaxed),
+            is_unsupported,
         ) {
             (false, true) => tracing::warn!("--zk_store takes effect once all masters run a release that supports it"),
             (true, false) => tracing::info!("all masters support --zk_store now"),
             _ => {}
         }
-        is_read_only
+        is_unsupported || self.plain_port.restriction.is_some()
     }
 }
 

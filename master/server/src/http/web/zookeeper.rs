@@ -10,15 +10,20 @@ use crate::actor::reply::Answer;
 use crate::http::caller::forbidden;
 use crate::http::guard;
 use crate::http::zookeeper::{child_path, store_is_off, without_data};
+use crate::replication::agreement;
 
 /// Ephemeral nodes of a session among which one is sought that may be shown.
 const EXAMPLES_TRIED: usize = 8;
 
+fn has_store(web: &Web) -> bool {
+    web.context.store.is_some() || agreement::store_relay(&web.context).is_some()
+}
+
 fn readable_tree(web: &Web, query: &Query) -> Result<Tree, Answer> {
-    match web.context.store {
-        None => Err(store_is_off().into()),
-        Some(_) if !guard::sees_zookeeper(&query.rights) => Err(forbidden().into()),
-        Some(_) => Ok(web.context.published.load().registry.zookeeper().clone()),
+    match has_store(web) {
+        false => Err(store_is_off().into()),
+        true if !guard::sees_zookeeper(&query.rights) => Err(forbidden().into()),
+        true => Ok(web.context.published.load().registry.zookeeper().clone()),
     }
 }
 
@@ -50,7 +55,7 @@ fn znode(tree: &Tree, path: String, node: &Node) -> Znode {
 
 pub(super) fn tree(web: &Web, query: &Query) -> Result<ZkTree, Answer> {
     let mut view = ZkTree::default();
-    if web.context.store.is_none() {
+    if !has_store(web) {
         return Ok(view);
     }
     let (tree, path, window) = (

@@ -1,0 +1,84 @@
+//! `join --relay`. The test's connections come from 127.0.0.1, which is the relay's host; `--interface` makes another one.
+
+use anyhow::Result;
+use cluster_tests::site::Site;
+
+const HELPERS: &str = r#"
+    relay=$NET.2 lent=$(identity 2 master)/lent
+    # plain PATH OPTION...
+    plain() { curl -sS --noproxy '*' --max-time 60 -o response -w '%{http_code}' "http://$relay:5050$1" "${@:2}"; }
+    redirect() { plain /redirect -w '%{redirect_url}' "$@"; }
+    # store PORT SOURCE: prints the code of the creation of the node /PORT, or `closed`.
+    store() { python3 - $relay "$@" <<'END'
+import socket, struct, sys
+host, port, source = sys.argv[1:]
+connection = socket.create_connection((host, int(port)), 60, (source, 0))
+def text(data): return struct.pack(">i", len(data)) + data
+def exchange(request):
+    connection.sendall(text(request))
+    return connection.recv(struct.unpack(">i", connection.recv(4, socket.MSG_WAITALL))[0], socket.MSG_WAITALL)
+try:
+    exchange(struct.pack(">iqiq", 0, 0, 10000, 0) + text(bytes(16)))
+    acl = struct.pack(">ii", 1, 31) + text(b"world") + text(b"anyone")
+    reply = exchange(struct.pack(">ii", 1, 1) + text(b"/" + port.encode()) + text(b"state") + acl + bytes(4))
+    print(struct.unpack_from(">iqi", reply)[2])
+except (ConnectionError, struct.error):
+    print("closed")
+END
+    }
+    serves_only_its_host() {
+      for port in 2181 2182; do
+        eventually "store $port 127.0.0.1 | grep -x 0"
+        test $(store $port $NET.9) = closed
+        test $(mesoraft zk get /$port) = state
+      done
+      test $(plain /version) = 200
+      test $(plain /version --interface $NET.9) = 426
+      eventually mesoraft status
+    }"#;
+
+#[test]
+fn a_relay_serves_plain_text_and_the_store_only_to_its_host() -> Result<()> {
+    let script = r#"
+        on 1 init --agent=false
+        cp 1/etc/mesoraft/master voter
+        fails_with '--relay is for a master' on 2 join --relay $(token agent)
+        token master > token
+        on 2 join --relay --token_file=token | grep -F "zk://$relay:2182/mesos"
+        test ! -e $(identity 2 agent)
+        mesoraft members list | grep "$relay:5150 *learner"
+        serves_only_its_host
+        cmp voter 1/etc/mesoraft/master
+        mesoraft zk sessions
+        test $(plain /state) = 401
+
+        test $(redirect) = http://$relay:5050/
+        test $(redirect -H User-Agent:) = http://$NET.1:5050/
+
+        started=$(pid 2 master)
+        on 2 join --relay --token_file=token
+        on 2 join
+        test $(pid 2 master) = $started
+
+        mesoraft leave --root=2 --yes
+        ! grep -E '^MESOS_(RELAY|FOLLOWER|LEARNER)' 2/etc/mesoraft/master || false
+        eventually mesoraft status
+
+        # The settings of `--kubernetes`.
+        printf 'MESOS_ZK_%s\n' PORT=2181 STORE=true TLS_PORT=2281 TLS_ONLY=true REQUIRE_CLIENT_CERT=true >> 1/etc/mesoraft/master
+        stop 1 master; start 1 master
+        relay=$NET.3
+        on 3 join --relay --token_file=token
+        eventually "store 2182 127.0.0.1 | grep -x -- -110"
+        test $(store 2181 $NET.9) = closed
+        eventually mesoraft status
+
+        # A voter stays one, and keeps its read-only port.
+        relay=$NET.1
+        on 1 join --relay
+        eventually "store 2181 127.0.0.1 | grep -x -- -110"
+        for port in 2181 2182; do eventually "store $port $NET.9 | grep -x -- -102"; done
+        absent MESOS_LEARNER 1/etc/mesoraft/master
+        eventually mesoraft status"#;
+    Site::new()?.run(&[HELPERS, script].join("\n")).map(drop)
+}
