@@ -37,7 +37,8 @@ def load(path: str) -> CDLL:
     for name in OPENSSL_LIBRARIES if has_tls else []:
         CDLL(str(Path(path).with_name("openssl") / "lib" / name))
     with tempfile.TemporaryDirectory() as folder:
-        stubs = (f"void {name}(void) {{ __builtin_trap(); }}" for name in STUB_FUNCTIONS.split())
+        # These are OpenSSL's, and would hide the real ones.
+        stubs = (f"void {name}(void) {{ __builtin_trap(); }}" for name in STUB_FUNCTIONS.split() if not has_tls)
         Path(folder, "stub.c").write_text("\n".join(stubs))
         Path(folder, "versions").write_text(STUB_VERSIONS)
         for name in STUB_LIBRARIES + ([] if has_tls else OPENSSL_LIBRARIES):
