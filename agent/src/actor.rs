@@ -33,7 +33,7 @@ use tokio::time::{Instant, sleep_until};
 
 use crate::AgentError;
 use crate::authentication::Authentication;
-use crate::book::{Book, Effect, ListedContainer, Ownership, Refusal, TaskContainer, view};
+use crate::book::{Book, Effect, ListedContainer, Ownership, Proof, Refusal, TaskContainer, view};
 use crate::config::AgentConfig;
 use crate::detector::Leader;
 use crate::host::Host;
@@ -92,7 +92,7 @@ pub(crate) enum Input {
         executor: String,
         subscribe: call::Subscribe,
         encoding: Encoding,
-        token: Option<Token>,
+        proof: Proof,
         reply: oneshot::Sender<Result<OpenStream, Refusal>>,
     },
     /// The stream of this run and number has no reader any more.
@@ -100,7 +100,7 @@ pub(crate) enum Input {
     /// Any other call of a custom executor.
     ExecutorCall {
         call: Box<Call>,
-        token: Option<Token>,
+        proof: Proof,
         reply: oneshot::Sender<Result<(), Refusal>>,
     },
     /// Where a task's container is, as long as it runs.
@@ -317,10 +317,10 @@ impl Actor {
                 executor,
                 subscribe,
                 encoding,
-                token,
+                proof,
                 reply,
             } => {
-                let is_authentic = self.book.authenticate_executor(&framework, &executor, token);
+                let is_authentic = self.book.authenticate_executor(&framework, &executor, proof);
                 let container = is_authentic.and_then(|()| self.book.executor_container(&framework, &executor));
                 let opened = container.map(|container| self.open_stream(container, encoding));
                 let is_open = opened.is_ok();
@@ -343,10 +343,10 @@ impl Actor {
                     self.book.executor_disconnected(&container);
                 }
             }
-            Input::ExecutorCall { call, token, reply } => {
+            Input::ExecutorCall { call, proof, reply } => {
                 let is_authentic =
                     self.book
-                        .authenticate_executor(&call.framework_id.value, &call.executor_id.value, token);
+                        .authenticate_executor(&call.framework_id.value, &call.executor_id.value, proof);
                 let result = is_authentic.and_then(|()| self.book.executor_call(*call));
                 self.answers.push(Answer::Call(reply, result));
             }

@@ -31,6 +31,7 @@ use tokio::sync::{mpsc, oneshot};
 use crate::ACTOR_ID;
 use crate::actor::{Input, OpenStream};
 use crate::authentication::is_authenticatee;
+use crate::book::Proof;
 use crate::book::view::{Question, View};
 use crate::config::{AgentConfig, MESOS_VERSION};
 use crate::decoding;
@@ -274,12 +275,15 @@ impl Port {
         if let Err(rejection) = decoding::check_status(&call) {
             return rejected(rejection);
         }
-        let token = access::bearer_token(&request.headers);
+        let proof = Proof {
+            token: access::bearer_token(&request.headers),
+            source: request.peer.ip(),
+        };
         if call.r#type != Some(call::Type::Subscribe as i32) {
             let (reply, answer) = oneshot::channel();
             self.put(Input::ExecutorCall {
                 call: Box::new(call),
-                token,
+                proof,
                 reply,
             })
             .await;
@@ -305,7 +309,7 @@ impl Port {
             executor: call.executor_id.value,
             subscribe: call.subscribe.unwrap_or_default(),
             encoding,
-            token,
+            proof,
             reply,
         })
         .await;

@@ -3,6 +3,7 @@
 //! Source: Mesos `src/exec/exec.cpp`, and `registerExecutor` and `reregisterExecutor` in `src/slave/slave.cpp`.
 
 use std::collections::{HashMap, VecDeque};
+use std::net::IpAddr;
 use std::time::Duration;
 
 use libprocess::{EMPTY_UPID, Links, Message, Upid};
@@ -17,7 +18,7 @@ use proto::v1::task_status::Source;
 use tokio::time::Instant;
 
 use super::Actor;
-use crate::book::{Refusal, is_terminal};
+use crate::book::{Proof, Refusal, is_terminal};
 use crate::decoding::{check_status, executor_message as decode};
 use crate::messages::{self, driver, from_master};
 use crate::processes::Change;
@@ -133,13 +134,15 @@ impl Driver {
 impl Actor {
     /// Handles a message from the driver of one of this agent's executors. Returns `None` for any other message.
     pub(super) fn driver_message(&mut self, message: &Message) -> Option<()> {
-        let from = message.from.as_ref()?;
+        let (from, source) = (message.from.as_ref()?, message.peer.ip());
         match message.name.as_str() {
-            driver::REGISTER => self.register_driver(from, &decode(message)?),
-            driver::REREGISTER => self.reregister_driver(from, decode(message)?),
-            messages::STATUS_UPDATE => {
-                self.driver_call(from, update_call(decode::<StatusUpdateMessage>(message)?.update))
-            }
+            driver::REGISTER => self.register_driver(from, source, &decode(message)?),
+            driver::REREGISTER => self.reregister_driver(from, source, decode(message)?),
+            messages::STATUS_UPDATE => self.driver_call(
+                from,
+                source,
+                update_call(decode::<StatusUpdateMessage>(message)?.update),
+            ),
             messages::EXECUTOR_TO_FRAMEWORK => {
                 let sent: ExecutorToFrameworkMessage = decode(message)?;
                 let call = Call {
@@ -149,19 +152,20 @@ impl Actor {
                     message: Some(call::Message { data: sent.data }),
                     ..Default::default()
                 };
-                self.driver_call(from, call)
+                self.driver_call(from, source, call)
             }
             _ => None,
         }
     }
 
-    fn register_driver(&mut self, from: &Upid, message: &RegisterExecutorMessage) -> Option<()> {
+    fn register_driver(&mut self, from: &Upid, source: IpAddr, message: &RegisterExecutorMessage) -> Option<()> {
         let (framework, executor) = (&message.framework_id.value, &message.executor_id.value);
         let container = self.book.awaited_container(framework, executor, None)?;
-        if self.book.authenticates_executors() {
+        let proof = Proof { token: None, source };
+        if self.book.authenticate_executor(framework, executor, proof).is_err() {
             tracing::warn!(
                 framework_id = framework, executor_id = executor, %from,
-                "rejected a v0 executor: it cannot authenticate, and --authenticate_http_executors is set"
+                "rejected a v0 executor: it cannot authenticate, --authenticate_http_executors is set, and it is not exempt"
             );
             shut_down(&self.links, from);
             return Some(());
@@ -172,9 +176,10 @@ impl Actor {
         Some(())
     }
 
-    fn reregister_driver(&mut self, from: &Upid, mut message: ReregisterExecutorMessage) -> Option<()> {
+    fn reregister_driver(&mut self, from: &Upid, source: IpAddr, mut message: ReregisterExecutorMessage) -> Option<()> {
         let (framework, executor) = (&message.framework_id.value, &message.executor_id.value);
         let container = self.book.awaited_container(framework, executor, Some(from))?;
+        self.book.may_be_driver(framework, executor, source).then_some(())?;
         // mesos-go lists them in random order, with timestamps in whole seconds.
         message.updates.sort_by(|one, other| {
             let by_state = is_terminal(one.status.state).cmp(&is_terminal(other.status.state));
@@ -191,10 +196,11 @@ impl Actor {
         Some(())
     }
 
-    fn driver_call(&mut self, from: &Upid, call: Call) -> Option<()> {
+    fn driver_call(&mut self, from: &Upid, source: IpAddr, call: Call) -> Option<()> {
+        let (framework, executor) = (&call.framework_id.value, &call.executor_id.value);
         self.book
-            .executor_driver(&call.framework_id.value, &call.executor_id.value)
-            .filter(|pid| *pid == from)?;
+            .executor_driver(framework, executor)
+            .filter(|pid| *pid == from && self.book.may_be_driver(framework, executor, source))?;
         if is_within_limit(&call)
             && let Err(Refusal(_, text)) = self.book.executor_call(call)
         {

@@ -3,7 +3,7 @@
 //! Source: Mesos `docs/executor-http-api.md`.
 
 use bytes::Bytes;
-use libprocess::{Token, Upid};
+use libprocess::Upid;
 use proto::v1::executor::{Call, Event, call, event};
 use proto::v1::task_status::{Reason, Source};
 use proto::v1::{ContainerId, ExecutorInfo, TaskGroupInfo, TaskState, TaskStatus};
@@ -23,35 +23,6 @@ impl Refusal {
 }
 
 impl Book {
-    /// From now on an executor's calls need its token.
-    pub(crate) fn require_executor_tokens(&mut self) {
-        self.authenticates_executors = true;
-    }
-
-    pub(crate) fn authenticates_executors(&self) -> bool {
-        self.authenticates_executors
-    }
-
-    /// Errors: the call lacks the token of the executor that it names. One that an earlier release started has none and needs none.
-    pub(crate) fn authenticate_executor(
-        &self,
-        framework: &str,
-        executor: &str,
-        token: Option<Token>,
-    ) -> Result<(), Refusal> {
-        let run = self
-            .frameworks
-            .get(framework)
-            .and_then(|known| known.executors.get(executor));
-        match run.and_then(|run| run.token) {
-            Some(expected) if self.authenticates_executors && token != Some(expected) => Err(Refusal::new(
-                401,
-                "Expecting 'Authorization: Bearer' with the value of MESOS_EXECUTOR_AUTHENTICATION_TOKEN",
-            )),
-            _ => Ok(()),
-        }
-    }
-
     /// The container of an executor that may call, by framework and executor id.
     pub(crate) fn executor_container(&self, framework: &str, executor: &str) -> Result<String, Refusal> {
         let known = self
@@ -109,6 +80,7 @@ impl Book {
             return;
         };
         run.is_subscribed = true;
+        run.was_rejected = false;
         run.subscribe_by = None;
         run.driver = driver;
         run.state = ExecutorState::Running;

@@ -459,6 +459,8 @@ impl Book {
             container_id,
             agent_id,
             token: (kind == ExecutorKind::Custom).then(|| libprocess::Token::random(&self.seams)),
+            is_exempt: (self.frameworks.get(framework)).is_some_and(|it| super::executor_tokens::is_exempt(&it.info)),
+            was_rejected: false,
             state,
             tasks: Default::default(),
             driver: None,

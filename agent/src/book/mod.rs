@@ -13,6 +13,7 @@ mod containers;
 mod denied;
 mod disk;
 mod executor_calls;
+mod executor_tokens;
 mod garbage;
 mod identity;
 mod ignored;
@@ -62,6 +63,7 @@ pub use containerd::check_container;
 pub(crate) use containers::{ListedContainer, TaskContainer};
 pub(crate) use disk::DiskQuota;
 pub(crate) use executor_calls::Refusal;
+pub(crate) use executor_tokens::Proof;
 pub(crate) use model::{
     Effect, Executor, ExecutorKind, ExecutorState, Framework, StartProcess, TaskEntry, Timer, is_terminal,
 };

@@ -119,6 +119,10 @@ pub(crate) struct Executor {
     pub(crate) agent_id: String,
     /// What a custom executor authenticates with; `None` for one that an earlier release started.
     pub(crate) token: Option<Token>,
+    /// Its framework was exempt from sending tokens when it was launched.
+    pub(crate) is_exempt: bool,
+    /// A call in its name lacked the token, and it has not subscribed since.
+    pub(crate) was_rejected: bool,
     /// The address of a v0 executor that has registered.
     pub(crate) driver: Option<Upid>,
     /// How far it has come.

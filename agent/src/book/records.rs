@@ -78,6 +78,7 @@ pub(super) fn executor_record(executor: &Executor) -> ExecutorRecord {
         completed_micros: executor.completed_micros.unwrap_or(0),
         driver: executor.driver.as_ref().map(ToString::to_string),
         token: executor.token.map(libprocess::Token::expose),
+        is_exempt: executor.is_exempt,
         has_default_container: executor.has_default_container,
         abandoned: executor.is_abandoned,
         terminating: executor.state == ExecutorState::Terminating,

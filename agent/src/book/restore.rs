@@ -177,6 +177,8 @@ fn restored_executor(found: RecoveredExecutor, framework: &FrameworkInfo) -> Opt
         agent_id: record.agent_id,
         driver: record.driver.as_deref().and_then(libprocess::Upid::parse),
         token: record.token.as_deref().and_then(libprocess::Token::parse),
+        is_exempt: record.is_exempt,
+        was_rejected: false,
         state: if record.exit_status.is_some() {
             ExecutorState::Terminated
         } else {

@@ -25,8 +25,12 @@ const TASK_STATUSES_MAX: usize = 16;
 
 impl Book {
     /// A status that the agent or a built-in executor gives a task.
-    pub(super) fn judge(&mut self, framework: &str, task: &str, verdict: Verdict) {
+    pub(super) fn judge(&mut self, framework: &str, task: &str, mut verdict: Verdict) {
         let is_by_executor = verdict.by_executor;
+        if let Some(rejection) = self.rejection_of_executor(framework, task) {
+            let parts = verdict.message.take().into_iter().chain([rejection]);
+            verdict.message = Some(Vec::from_iter(parts).join(". "));
+        }
         let mut status = status_of(task, verdict);
         let entry = self.task_mut(framework, task).filter(|_| is_by_executor);
         status.check_status = entry.and_then(|entry| checks::empty_status(&entry.info));

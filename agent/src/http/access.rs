@@ -9,7 +9,7 @@ use arc_swap::ArcSwapOption;
 use audit::AuditLog;
 use authorization::{Acls, PrincipalCheck, Rights};
 use client::MasterList;
-use credentials::BasicVerifier;
+use credentials::{BasicVerifier, basic_principal};
 use libprocess::{Headers, HttpRequest, HttpResponse, Token};
 use seams::Seams;
 
@@ -63,18 +63,26 @@ impl Access {
 
     /// Who sends a request to an endpoint of `realm`. Errors: the `401`, or the `403` for a foreign page; it has been recorded.
     pub(super) async fn caller(&self, realm: Option<Realm>, request: &HttpRequest) -> Result<Caller, HttpResponse> {
-        // A page of another site cannot make a browser send a grant.
+        let header = request.headers.get("Authorization").unwrap_or_default();
+        let local = realm.map_or(Ok(None), |realm| self.principal(realm, &request.headers));
+        // Only the masters know a monitor's password.
+        let may_be_monitor = realm == Some(Realm::Readonly) && local.is_err() && basic_principal(header).is_some();
         if let Some(grants) = self.grants.as_ref().filter(|_| realm.is_some())
-            && let Some((principal, rights)) = grants.caller(request).await?
+            && let Some(grant) = header.strip_prefix("Bearer ").or(may_be_monitor.then_some(header))
+            && let Some((principal, rights)) = grants.caller(request, grant).await?
         {
-            return Ok(Caller {
-                rights,
-                audit: self.audit_log.begin(request, Some(&principal)),
-            });
+            let audit = self.audit_log.begin(request, Some(&principal));
+            // A page of another site cannot make a browser send a grant.
+            return match libprocess::reject_cross_origin(request, false).filter(|_| may_be_monitor) {
+                Some(rejection) => {
+                    audit.settle(Some(rejection.status));
+                    Err(rejection)
+                }
+                None => Ok(Caller { rights, audit }),
+            };
         }
-        let principal = realm
-            .map_or(Ok(None), |realm| self.principal(realm, &request.headers))
-            .inspect_err(|refusal| self.audit_log.begin(request, None).settle(Some(refusal.status)))?;
+        let principal =
+            local.inspect_err(|refusal| self.audit_log.begin(request, None).settle(Some(refusal.status)))?;
         if principal.is_some() {
             let (known, header) = (
                 self.known.clone(),

@@ -46,19 +46,17 @@ impl Grants {
         })
     }
 
-    /// The caller, if the request has a valid grant. Errors: the `503` if the masters cannot tell.
+    /// The caller, if `grant` is valid. A monitor's `Authorization` header counts as one. Errors: the `503` if the masters
+    /// cannot tell.
     pub(super) async fn caller(
         self: &Arc<Self>,
         request: &HttpRequest,
+        grant: &str,
     ) -> Result<Option<(Arc<str>, Rights)>, HttpResponse> {
-        let grant = request
-            .headers
-            .get("Authorization")
-            .and_then(|it| it.strip_prefix("Bearer "));
-        let Some(grant) = grant.filter(|it| it.len() <= GRANT_BYTES_MAX) else {
+        if grant.len() > GRANT_BYTES_MAX {
             return Ok(None);
-        };
-        let unavailable = |reason| HttpResponse::text(503, format!("The masters cannot verify the grant: {reason}"));
+        }
+        let unavailable = |reason| HttpResponse::text(503, format!("The masters cannot verify the caller: {reason}"));
         let Some(review) = self
             .review(grant)
             .await

@@ -157,6 +157,9 @@ pub(crate) struct ExecutorRecord {
     /// The container in `info` is the agent's default, not the framework's.
     #[prost(bool, tag = "12")]
     pub(crate) has_default_container: bool,
+    /// It need not send its token.
+    #[prost(bool, tag = "13")]
+    pub(crate) is_exempt: bool,
 }
 
 /// One task.

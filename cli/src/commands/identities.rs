@@ -7,10 +7,12 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
 use client::{Encoding, Operator};
-use enrollment::{Call, Cause, Change, Identity, Overview, Trust};
+use enrollment::{Call, Cause, Change, FrameworkUpdate, Identity, Overview, Role, Trust};
 use replicated_log::Admin;
 use seams::Seams;
+use serde::{Deserialize, Serialize};
 
+use super::tokens::sorted;
 use crate::credential::MasterFlags;
 use crate::flags::Declaration;
 use crate::identity::IdentityDir;
@@ -38,11 +40,14 @@ enum Action {
         #[arg(short = 'o', long = "output", value_name = "FORMAT", default_value = "table")]
         output: Form,
     },
+    /// Change what a framework may do. Its password and its tasks stay
+    Update(Update),
     /// Revoke a machine or a principal, and end its connections. A master is removed from the members first
     Revoke(Revoke),
     /// Replace the certificate authorities, and show the progress; repeat it to watch a rotation that has begun
     Rotate {
-        /// End a rotation in progress without waiting for agents and frameworks, which are locked out until they renew
+        /// End a rotation in progress without waiting for agents and frameworks, which are locked out until they
+        /// have renewed and, if they do not reload their certificates, restarted
         #[arg(long = "force")]
         force: bool,
     },
@@ -54,6 +59,40 @@ enum Action {
     },
     /// Let a cluster with certificates from `mesoraft certs` issue identities, and print the commands to join
     Adopt(Adopt),
+}
+
+#[derive(Debug, clap::Args)]
+struct Update {
+    /// Principal of the framework's identity
+    name: String,
+    #[command(flatten)]
+    changes: Changes,
+}
+
+#[derive(Debug, clap::Args)]
+#[group(required = true)]
+struct Changes {
+    /// Replace its Mesos roles, which include their descendants
+    #[arg(long = "roles", value_name = "ROLES", value_delimiter = ',')]
+    roles: Option<Vec<String>>,
+    /// Replace the users as which it runs tasks
+    #[arg(long = "users", value_name = "USERS", value_delimiter = ',')]
+    users: Option<Vec<String>>,
+    /// Whether the executors that it launches from now on have to send their tokens
+    #[arg(long = "executor_tokens", value_name = "BOOL")]
+    executor_tokens: Option<bool>,
+    /// Let it subscribe as this framework, which has another principal, and take over its tasks
+    #[arg(long = "adopt", value_name = "FRAMEWORK_ID")]
+    adopt: Option<String>,
+}
+
+/// An entry of [`Call::Identities`].
+#[derive(Deserialize, Serialize)]
+struct Listed {
+    #[serde(flatten)]
+    identity: Identity,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    executor_tokens: Option<bool>,
 }
 
 #[derive(Debug, clap::Args)]
@@ -86,6 +125,7 @@ pub(crate) fn main(Args { masters, action }: Args) -> Result<ExitCode> {
     super::run_command(async {
         match action {
             Action::List { output } => list(masters.operator().await?.enrollment(&Call::Identities).await??, output),
+            Action::Update(flags) => flags.run(&masters.operator().await?).await,
             Action::Revoke(flags) => flags.run(masters).await,
             Action::Rotate { force } => rotate(&masters.operator().await?, force).await,
             Action::Renew { follow } => {
@@ -98,12 +138,18 @@ pub(crate) fn main(Args { masters, action }: Args) -> Result<ExitCode> {
     Ok(ExitCode::SUCCESS)
 }
 
-fn list(mut identities: Vec<Identity>, output: Form) -> Result<()> {
-    identities.sort_by_key(|it| (!it.is_live(), it.address, it.principal.clone()));
+fn list(mut identities: Vec<Listed>, output: Form) -> Result<()> {
+    identities.sort_by_key(|Listed { identity: it, .. }| (!it.is_live(), it.address, it.principal.clone()));
     if output == Form::Json {
         return say_json(&identities);
     }
-    let row = |it: &Identity| {
+    let row = |listed: &Listed| {
+        let it = &listed.identity;
+        let mut permissions = match &it.role {
+            Role::Framework { roles, users } => format!("roles={} users={}", roles.join(","), users.join(",")),
+            _ => String::new(),
+        };
+        permissions.extend(listed.executor_tokens.map(|value| format!(" executor_tokens={value}")));
         let state = match it.ended {
             None => format!("joined {}", from_now(it.enrolled_at)),
             Some((at, Cause::Gone)) => format!("gone {}", from_now(at)),
@@ -116,15 +162,28 @@ fn list(mut identities: Vec<Identity>, output: Form) -> Result<()> {
             it.role.name().to_owned(),
             it.address.map(|it| it.to_string()).unwrap_or_default(),
             state,
+            permissions,
         ]
     };
     columns(
-        ["id", "principal", "role", "machine", "state"],
+        ["id", "principal", "role", "machine", "state", "permissions"],
         identities.iter().map(row),
     )
     .iter()
     .for_each(|line| say(line));
     Ok(())
+}
+
+impl Update {
+    async fn run(self, masters: &Operator) -> Result<()> {
+        let (mut update, changes) = (FrameworkUpdate::default(), self.changes);
+        update.principal.clone_from(&self.name);
+        (update.roles, update.users) = (changes.roles.map(sorted), changes.users.map(sorted));
+        (update.executor_tokens, update.adopt) = (changes.executor_tokens, changes.adopt);
+        masters.enrollment::<()>(&Call::Update(update)).await??;
+        say(&format!("updated {}", self.name));
+        Ok(())
+    }
 }
 
 impl Revoke {

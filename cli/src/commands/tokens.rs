@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use client::Operator;
-use enrollment::{Call, JoinToken, Role, SECOND, Token};
+use enrollment::{Call, FrameworkUpdate, JoinToken, Role, SECOND, Token};
 
 use crate::credential::MasterFlags;
 use crate::duration::MesosDuration;
@@ -55,7 +55,7 @@ enum Kind {
     Viewer,
     /// A scheduler that may use --roles and --users
     Framework,
-    /// A program that reads the masters' metrics and the list of agents
+    /// A program that reads the metrics of masters and agents, and the list of agents
     Monitor,
 }
 
@@ -72,7 +72,8 @@ struct Create {
     /// How often it can be used [default: once, or without limit for agents and masters]
     #[arg(long = "uses", value_name = "N")]
     uses: Option<u32>,
-    /// The only addresses with which machines may join, also through NAT; for a framework, those of its v0 driver
+    /// The only addresses with which machines may join, also through NAT; for a framework, those in its certificate
+    /// [default: that of the host that uses the token]
     #[arg(long = "addresses", value_name = "IPS", value_delimiter = ',')]
     addresses: Vec<Ipv4Addr>,
     /// Mesos roles of a framework, which include their descendants [default: *]
@@ -81,6 +82,9 @@ struct Create {
     /// Users as which a framework runs tasks [default: nobody]
     #[arg(long = "users", value_name = "USERS", value_delimiter = ',')]
     users: Option<Vec<String>>,
+    /// Whether a framework's executors have to send their tokens, which v0 executors cannot [default: true]
+    #[arg(long = "executor_tokens", value_name = "BOOL")]
+    executor_tokens: Option<bool>,
     /// Use the token at once, and write the identity into this directory
     #[arg(long = "dir", value_name = "DIR", requires = "name")]
     dir: Option<PathBuf>,
@@ -108,17 +112,11 @@ pub(crate) fn main(args: Args) -> Result<ExitCode> {
 impl Create {
     async fn run(self, masters: &Operator) -> Result<()> {
         ensure!(
-            self.role == Kind::Framework || (self.roles.is_none() && self.users.is_none()),
-            "--roles and --users are for frameworks"
+            self.role == Kind::Framework
+                || (self.roles.is_none() && self.users.is_none() && self.executor_tokens.is_none()),
+            "--roles, --users and --executor_tokens are for frameworks"
         );
-        let list = |given: Option<Vec<String>>, default: &str| {
-            let mut names = given.map_or_else(
-                || vec![default.to_owned()],
-                |it| it.iter().map(|name| name.trim().to_owned()).collect(),
-            );
-            names.sort();
-            names
-        };
+        let list = |given: Option<Vec<String>>, default: &str| given.map_or_else(|| vec![default.to_owned()], sorted);
         let mut token = with_defaults(match self.role {
             Kind::Agent => Role::Agent,
             Kind::Master => Role::Master,
@@ -135,7 +133,12 @@ impl Create {
         token.lifetime = self
             .ttl
             .map_or(Ok(token.lifetime), |ttl| ttl.0.as_micros().try_into())?;
+        let mut update = FrameworkUpdate::default();
+        (update.principal, update.executor_tokens) = (token.principal.clone(), self.executor_tokens);
         let token = create(masters, token).await?;
+        if update.executor_tokens.is_some() {
+            masters.enrollment::<()>(&Call::Update(update)).await??;
+        }
         match self.dir {
             Some(dir) => {
                 // The masters may be reachable only on the path that this command has taken.
@@ -150,6 +153,13 @@ impl Create {
         }
         Ok(())
     }
+}
+
+/// Roles or users in the form in which the masters compare them.
+pub(super) fn sorted(names: Vec<String>) -> Vec<String> {
+    let mut names = Vec::from_iter(names.into_iter().map(|name| name.trim().to_owned()));
+    names.sort();
+    names
 }
 
 fn with_defaults(role: Role) -> Token {

@@ -11,9 +11,9 @@ use client::Operator;
 use enrollment::{Authority, Call, Certificates, Change, Identity, Pems, Role, Secrets, Trust};
 use master_server::SecretsKeys;
 use seams::Seams;
-use tls::TlsNetwork;
 use tls::pki::online::{self, Signer};
 use tls::pki::{Authority as Port, Holder};
+use tls::{PeerCertificate, TlsNetwork};
 use user_file::Kind;
 
 use super::{IdentityDir, now};
@@ -121,6 +121,21 @@ fn unit_of(role: &Role) -> String {
     format!("mesoraft {}", role.name())
 }
 
+/// The message about a peer's expiring certificate, with the remedy if nothing renews or reloads it.
+pub(crate) fn with_remedy(peer: &PeerCertificate) -> String {
+    let framework = Role::Framework {
+        roles: Vec::new(),
+        users: Vec::new(),
+    };
+    match peer.units.contains(&unit_of(&framework)) {
+        true => format!(
+            "{}; run `mesoraft identities renew --tls_dir=DIR` on its host, then restart its program, which may not reload it",
+            peer.message
+        ),
+        false => peer.message.clone(),
+    }
+}
+
 pub(crate) fn issue(
     authority: &Authority,
     secrets: &Secrets,
@@ -222,6 +237,17 @@ impl enrollment::Issuer for Issuer {
             true => private::replace(&self.directory.file(REVOKED), &text).map_err(message),
             false => Ok(()),
         }
+    }
+
+    fn outdated_peers(&self, root: &str) -> Result<Vec<String>, String> {
+        // These reload their certificates, and reconnect when the former authority is removed.
+        let ignored = [Role::Master, Role::Agent, Role::Manager].map(|it| unit_of(&it));
+        let ports = self.ports.iter().chain(&self.store);
+        let mut peers = Vec::new();
+        for port in ports.filter(|it| it.settings().purpose == tls::Purpose::Api) {
+            peers.extend(port.peers_outside(root, &ignored).map_err(message)?);
+        }
+        Ok(peers)
     }
 
     fn shared_files(&self) -> Result<BTreeMap<String, String>, String> {

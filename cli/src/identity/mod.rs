@@ -2,6 +2,7 @@
 
 pub(crate) mod issuer;
 pub(crate) mod joining;
+mod libprocess;
 pub(crate) mod owner;
 pub(crate) mod renewal;
 
@@ -162,9 +163,12 @@ impl IdentityDir {
     fn write(&self, bundle: &Bundle) -> Result<()> {
         verify(bundle)
             .context("the certificates are not valid here; compare this machine's clock with the masters'")?;
+        let directory = std::path::absolute(&self.path).context("cannot find the working directory")?;
+        let variables = libprocess::variables(bundle, &directory).map(|text| (libprocess::FILE, text));
         bundle
             .files()
             .iter()
+            .chain(&variables)
             .try_for_each(|(name, text)| private::replace(&self.file(name), text))
     }
 

@@ -52,12 +52,18 @@ pub enum Change {
     Forget,
     /// Corrects what a clock that was ahead has written, and records the machines that have joined before version 17.
     Normalize,
+    /// Gives a framework's principal other roles and users. This and the following variants need cluster version 18.
+    SetRole(String, Role),
+    /// Stores a [`Record::Exemption`] or a [`Record::Handover`].
+    Concede(Record),
+    /// Removes such records.
+    Withdraw(Vec<Record>),
 }
 
 impl Change {
     /// Whether the records of its [plan](Directory::plan) are removed, and not written.
     pub fn removes(&self) -> bool {
-        matches!(self, Change::Prune | Change::Forget)
+        matches!(self, Change::Prune | Change::Forget | Change::Withdraw(_))
     }
 }
 
@@ -142,6 +148,12 @@ impl Directory {
             Change::Seen(id) => Vec::from_iter(self.note_refresh(self.live_identity(id)?, now)),
             Change::Forget => self.forgettable(now)?,
             Change::Normalize => self.normalize(now),
+            Change::SetRole(principal, role) => self.set_role(principal, role)?,
+            Change::Concede(record @ (Record::Exemption(_) | Record::Handover(..))) => {
+                Vec::from_iter((!self.has_concession(record)).then(|| record.clone()))
+            }
+            Change::Concede(_) => return Err(invalid("this record cannot be stored directly")),
+            Change::Withdraw(records) => records.iter().filter(|it| self.has_concession(it)).cloned().collect(),
         })
     }
 
@@ -206,9 +218,17 @@ impl Directory {
 
     fn check_principal(&self, principal: &str, role: &Role) -> Result<(), Denial> {
         let live = Vec::from_iter(self.of_principal(principal).filter(|it| it.is_live()));
-        if live.iter().any(|it| it.role != *role) {
+        if let Some(other) = live.iter().find(|it| it.role != *role) {
+            let remedy = match (&other.role, role) {
+                (Role::Framework { roles, users }, Role::Framework { .. }) => format!(
+                    "repeat its --roles={} --users={}, or change them with `mesoraft identities update`",
+                    roles.join(","),
+                    users.join(",")
+                ),
+                _ => "revoke it first".to_owned(),
+            };
             return Err(invalid(format!(
-                "the principal {principal} exists with other permissions; revoke it first"
+                "the principal {principal} exists with other permissions; {remedy}"
             )));
         }
         match live.len() < IDENTITIES_PER_PRINCIPAL_MAX {

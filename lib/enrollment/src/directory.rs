@@ -18,6 +18,10 @@ pub struct Directory {
     tokens: OrdMap<String, Arc<Token>>,
     /// By id.
     pub(crate) placements: OrdMap<String, Arc<Placement>>,
+    /// Principals.
+    pub(crate) exemptions: OrdSet<String>,
+    /// Principals by framework id.
+    pub(crate) handovers: OrdMap<String, String>,
     by_principal: OrdSet<(String, String)>,
     by_address: OrdSet<(Ipv4Addr, String)>,
     revocations: u128,
@@ -152,6 +156,7 @@ impl Directory {
             .chain(self.identities().cloned().map(Record::Identity))
             .chain(self.tokens().cloned().map(Record::Token))
             .chain(self.placements.values().cloned().map(Record::Placement))
+            .chain(self.concessions())
     }
 
     /// Returns the record that it replaces.
@@ -160,6 +165,8 @@ impl Directory {
         match record {
             Record::Authority(authority) => self.authority = Some(authority),
             Record::Token(token) => drop(self.tokens.insert(token.digest.clone(), token)),
+            Record::Exemption(principal) => drop(self.exemptions.insert(principal)),
+            Record::Handover(framework_id, principal) => drop(self.handovers.insert(framework_id, principal)),
             Record::Placement(placement) => {
                 self.revocations ^= move_bits(&placement);
                 self.placements.insert(placement.id.clone(), placement);
@@ -181,6 +188,8 @@ impl Directory {
         match record {
             Record::Authority(_) => self.authority.take().map(Record::Authority),
             Record::Token(token) => self.tokens.remove(&token.digest).map(Record::Token),
+            Record::Exemption(principal) => self.exemptions.remove(principal).map(Record::Exemption),
+            Record::Handover(id, _) => (self.handovers.remove(id)).map(|former| Record::Handover(id.clone(), former)),
             Record::Placement(placement) => {
                 let former = self.placements.remove(&placement.id)?;
                 self.revocations ^= move_bits(&former);

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use crate::{Authority, Claim, Denial, Identity, Role, Secrets, Token, Voucher};
+use crate::{Authority, Claim, Denial, FrameworkUpdate, Identity, Role, Secrets, Token, Voucher};
 
 const CALL_BYTES_MAX: usize = 64 << 10;
 /// The longest common name in X.509.
@@ -63,7 +63,7 @@ pub enum Call {
     IsAdmitted(u16),
     /// A client, with an agent's `host:port`: a grant, or `null` if that agent has not joined.
     Grant(String),
-    /// An agent, with a grant: a [`Review`], or `null` if it is invalid.
+    /// An agent, with a grant or a monitor's `Authorization` header: a [`Review`], or `null` if it is invalid.
     Review(String),
     /// A manager, with a Kubernetes cluster's name and roles: the [`Bundle`] of its framework.
     Delegate(String, Vec<String>),
@@ -92,6 +92,8 @@ pub enum Call {
     /// A removed master, or an agent with whether it can still drain: what it has to wait for, or `null` once its identity
     /// has ended.
     Leave(Claim, bool),
+    /// An operator: `null`.
+    Update(FrameworkUpdate),
 }
 
 impl Call {
@@ -146,6 +148,12 @@ impl Call {
                 _ if !is_name(&token.principal) => Some("a name has 1 to 64 letters, digits, '-', '_', '.' and '@'"),
                 _ => is_reserved(token).then_some("this name is reserved"),
             },
+            Call::Update(update) => {
+                let mut names = update.roles.iter().chain(&update.users).flatten();
+                names
+                    .any(String::is_empty)
+                    .then_some("a role or a user cannot be empty")
+            }
             Call::Delegate(name, _) => (!is_name(name)).then_some("invalid cluster name"),
             _ => None,
         }
@@ -298,6 +306,8 @@ impl Bundle {
             ]);
         }
         if !role.is_service() {
+            // Marathon and mesos-go would send a newline as part of it.
+            files.push(("password", self.secret.clone()));
             // Not both, or `status` would list each master twice. A laptop may reach only a load balancer.
             let uses_names = !self.names.is_empty() && self.identity.address.is_none();
             let is_name = |address: &str| {
@@ -361,6 +371,11 @@ pub trait Issuer: Send + Sync {
 
     /// Makes all ports reject the certificates with exactly these units, also after a restart.
     fn reject(&self, ids: BTreeSet<String>) -> Result<(), String>;
+
+    /// The connected peers whose certificates `root` has not issued, except those that renew them by themselves.
+    fn outdated_peers(&self, _root: &str) -> Result<Vec<String>, String> {
+        Ok(Vec::new())
+    }
 
     /// See [`Admission::files`].
     fn shared_files(&self) -> Result<BTreeMap<String, String>, String>;

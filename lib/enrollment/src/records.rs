@@ -22,6 +22,10 @@ pub enum Record {
     Identity(Arc<Identity>),
     Token(Arc<Token>),
     Placement(Arc<Placement>),
+    /// A principal whose executors need no tokens. This and the next variant need cluster version 18.
+    Exemption(String),
+    /// A framework's id, and the principal that may take it over.
+    Handover(String, String),
 }
 
 /// Decides the certificates and the permissions of an identity.

@@ -95,6 +95,6 @@ pub(crate) fn is_obsolete(authority: &Authority, record: &Record, now: u64) -> b
         Record::Identity(it) if it.role != Role::Master => it
             .ended
             .is_some_and(|(at, _)| at.saturating_add(authority.lifetime_of(&it.role)).saturating_add(DAY) < now),
-        Record::Identity(_) | Record::Authority(_) | Record::Placement(_) => false,
+        _ => false,
     }
 }

@@ -1,13 +1,14 @@
 //! The addresses that [`Network::connect`] takes: `host:port`, or `name@host:port` for a peer that is reached at `host` and is
 //! verified as `name`.
 
-use std::net::SocketAddrV4;
+use std::net::{Ipv4Addr, SocketAddrV4};
 
 use futures_util::future::join_all;
 
 use crate::Network;
 
 const PORT_NAME_SUFFIX: &str = ".mesoraft.invalid";
+const DRIVER_NAME_PREFIX: &str = "driver.";
 
 /// The `host:port` to connect to.
 pub fn target(address: &str) -> &str {
@@ -28,7 +29,22 @@ pub fn port_name(address: SocketAddrV4) -> String {
 
 /// Whether [`port_name`] has made it.
 pub fn is_port_name(name: &str) -> bool {
-    name.ends_with(PORT_NAME_SUFFIX)
+    name.ends_with(PORT_NAME_SUFFIX) && driver_address(name).is_none()
+}
+
+/// The name in the certificate of a scheduler driver. Our programs accept such a certificate only from a peer for which this
+/// name was [declared](Network::set_peer_name), so never from a master or an agent.
+pub fn driver_name(ip: Ipv4Addr) -> String {
+    format!(
+        "{DRIVER_NAME_PREFIX}{}{PORT_NAME_SUFFIX}",
+        ip.to_string().replace('.', "-")
+    )
+}
+
+/// The inverse of [`driver_name`].
+pub fn driver_address(name: &str) -> Option<Ipv4Addr> {
+    let ip = name.strip_prefix(DRIVER_NAME_PREFIX)?.strip_suffix(PORT_NAME_SUFFIX)?;
+    ip.replace('-', ".").parse().ok()
 }
 
 /// [`host`] with the port, as in a `Host` header.

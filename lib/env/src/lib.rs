@@ -91,6 +91,11 @@ pub trait Network: Send + Sync + Debug + 'static {
         None
     }
 
+    /// The clients that keep failing at its ports because of their TLS settings, each with the reason.
+    fn misconfigured_clients(&self) -> Vec<(std::net::IpAddr, &'static str)> {
+        Vec::new()
+    }
+
     /// Whether this process can open neither a socket nor a file now.
     fn lacks_descriptors(&self) -> bool {
         std::fs::File::open("/dev/null").is_err_and(|error| is_out_of_descriptors(&error))

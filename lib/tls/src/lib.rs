@@ -11,6 +11,7 @@ mod admission;
 mod context;
 mod inspection;
 mod listener;
+mod misconfigured;
 mod names;
 mod network;
 mod peer_names;

@@ -167,6 +167,7 @@ impl TlsListener {
     }
 
     fn report(&mut self, peer: SocketAddr, error: &io::Error) {
+        self.current.misconfigured.note(peer.ip(), error);
         if error.kind() == ErrorKind::InvalidData && self.refused.is_due_at_once(&(peer.ip(), error.to_string())) {
             let port = self.below.local_addr().ok().map(|address| address.port());
             warn!(%peer, port, %error, "rejected a connection");

@@ -9,6 +9,7 @@ use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::Duration;
 
 use futures_util::future::{BoxFuture, join_all};
+use openssl::x509::X509;
 use openssl::x509::verify::X509CheckFlags;
 use recurring::RecurringBy;
 use seams::{BoxStream, Listener, Network, SpareGuard, TlsStatistics};
@@ -94,6 +95,12 @@ impl TlsNetwork {
         self.current.expiring_peers.load_full()
     }
 
+    /// The peers with an open connection that would end if only `root`, a certificate in PEM, were trusted. Those with one of
+    /// the organizational units in `ignored` are left out.
+    pub fn peers_outside(&self, root: &str, ignored: &[String]) -> Result<Vec<String>, Error> {
+        Ok(self.current.peers.outside(&X509::from_pem(root.as_bytes())?, ignored))
+    }
+
     /// When the trusted authorities or the issuer of the own certificate last changed, in microseconds since the Unix epoch.
     /// Either side may close an older connection for that reason.
     pub fn authorities_changed_at(&self) -> Option<u64> {
@@ -166,6 +173,10 @@ impl Network for TlsNetwork {
     fn is_known_by_name(&self) -> bool {
         // With the `legacy` scheme, peers get the name from reverse DNS.
         self.settings().name_check == NameCheck::Dialled && self.current.lacks_address()
+    }
+
+    fn misconfigured_clients(&self) -> Vec<(IpAddr, &'static str)> {
+        self.current.misconfigured.clients()
     }
 
     fn keep_spare(&self, address: &str) -> Option<SpareGuard> {
@@ -260,6 +271,7 @@ impl Connector {
         }
         if settings.verify_server_cert {
             names::check(settings, stream.ssl().peer_certificate(), host).await?;
+            self.peer_names.check_driver(stream.ssl().peer_certificate(), address)?;
         }
         self.initiated.fetch_add(1, Ordering::Relaxed);
         let lease = self.current.peers.connected(peer, stream.ssl())?;

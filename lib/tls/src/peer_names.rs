@@ -1,17 +1,21 @@
 //! Verifies a server whose certificate has no IP address, although libprocess connects by address.
 //!
 //! Such a certificate needs the name that was declared for that address. One with IP addresses needs the address, as before:
-//! certificates often share names. A certificate with the [name of a port](seams::address::port_name) is valid at that port.
+//! certificates often share names. A certificate with the [name of a port](seams::address::port_name) is valid at that port,
+//! and one with the [name of a driver](seams::address::driver_name) only where that name was declared.
 
 use std::collections::BTreeMap;
+use std::io;
 use std::net::SocketAddr;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use openssl::error::ErrorStack;
 use openssl::ssl::Ssl;
 use openssl::x509::verify::X509CheckFlags;
-use openssl::x509::{X509Ref, X509StoreContextRef, X509VerifyResult};
-use seams::address::{is_port_name, port_name};
+use openssl::x509::{X509, X509Ref, X509StoreContextRef, X509VerifyResult};
+use seams::address::{driver_address, is_port_name, port_name};
+
+use crate::stream::refusal;
 
 /// Twice the largest fleet. Names that are still in use are declared again.
 const PEERS_MAX: usize = 200_000;
@@ -56,6 +60,20 @@ impl PeerNames {
             is_valid || excuse(check, address, has_name)
         });
         Ok(())
+    }
+
+    /// Errors: the verified certificate is a driver's, and the peer at `address` is not expected to be that driver.
+    pub(crate) fn check_driver(&self, certificate: Option<X509>, address: &str) -> io::Result<()> {
+        let names = certificate.and_then(|it| it.subject_alt_names());
+        let mut names = names.iter().flatten().filter_map(|it| it.dnsname());
+        let Some(name) = names.find(|it| driver_address(it).is_some()) else {
+            return Ok(());
+        };
+        let declared = address.parse().ok().and_then(|it| self.names().get(&it).cloned());
+        match declared.as_deref() == Some(name) {
+            true => Ok(()),
+            false => Err(refusal("the peer's certificate is that of a scheduler driver")),
+        }
     }
 }
 

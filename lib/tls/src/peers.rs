@@ -14,7 +14,7 @@ use arc_swap::ArcSwap;
 use openssl::hash::MessageDigest;
 use openssl::nid::Nid;
 use openssl::ssl::SslRef;
-use openssl::x509::X509;
+use openssl::x509::{X509, X509VerifyResult};
 use tokio_util::sync::CancellationToken;
 
 use crate::context::Context;
@@ -38,6 +38,8 @@ pub struct PeerCertificate {
     pub message: String,
     /// It has expired and a connected server still presents it, so the next connection to that server will fail.
     pub blocks_reconnection: bool,
+    /// The organizational units of the peer's own certificate.
+    pub units: Vec<String>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -124,8 +126,14 @@ impl Entry {
             expires_at: self.expires_at,
             message: format!("{authority}the certificate {name:?} of {peer} {verb} on {date}"),
             blocks_reconnection: has_expired && self.is_verified && self.is_in_use && matches!(peer, Peer::Server(_)),
+            units: units_of(&self.chain[0]).collect(),
         }
     }
+}
+
+fn units_of(certificate: &X509) -> impl Iterator<Item = String> {
+    let units = certificate.subject_name().entries_by_nid(Nid::ORGANIZATIONALUNITNAME);
+    units.map(|unit| String::from_utf8_lossy(unit.data().as_slice()).into_owned())
 }
 
 type Table = BTreeMap<Peer, Vec<Entry>>;
@@ -165,12 +173,26 @@ impl Peers {
     }
 
     fn is_revoked(&self, certificate: &X509) -> bool {
-        let mut units = certificate.subject_name().entries_by_nid(Nid::ORGANIZATIONALUNITNAME);
-        units.any(|unit| {
-            self.rejected_units
-                .load()
-                .contains(&*String::from_utf8_lossy(unit.data().as_slice()))
-        })
+        units_of(certificate).any(|unit| self.rejected_units.load().contains(&unit))
+    }
+
+    /// See [`TlsNetwork::peers_outside`](crate::TlsNetwork::peers_outside).
+    pub(crate) fn outside(&self, root: &X509, ignored: &[String]) -> Vec<String> {
+        let is_outside = |entry: &Entry| {
+            entry.is_verified
+                && entry.is_connected()
+                && !entry.lease.is_cancelled()
+                && !units_of(&entry.chain[0]).any(|unit| ignored.contains(&unit))
+                && root.issued(&entry.chain[0]) != X509VerifyResult::OK
+        };
+        let describe = |peer: &Peer, name: &str| match peer {
+            Peer::Server(address) => format!("{name} at {address}"),
+            Peer::Client(ip) => format!("{name} at {ip}"),
+        };
+        entries(&mut self.table())
+            .filter(|(_, entry)| is_outside(entry))
+            .map(|(peer, entry)| describe(peer, &entry.name))
+            .collect()
     }
 
     pub(crate) fn reject(&self, units: BTreeSet<String>) {

@@ -14,6 +14,7 @@ use user_file::Kind;
 
 use crate::context::{self, Context};
 use crate::inspection::Inspection;
+use crate::misconfigured::Misconfigured;
 use crate::peers::{Peer, PeerCertificate, Peers};
 use crate::{CertificateStatus, Error, Settings};
 
@@ -36,6 +37,7 @@ pub(crate) struct Current {
     checked: Mutex<Checked>,
     reloaded: watch::Sender<()>,
     pub(crate) peers: Peers,
+    pub(crate) misconfigured: Misconfigured,
     pub(crate) expiring_peers: ArcSwap<Vec<PeerCertificate>>,
     /// In microseconds since the Unix epoch; 0 until they change.
     pub(crate) authorities_changed_at: AtomicU64,
@@ -60,6 +62,7 @@ impl Current {
             checked: Mutex::new(Checked { host: None, status }),
             reloaded: watch::Sender::default(),
             peers: Peers::default(),
+            misconfigured: Misconfigured::default(),
             expiring_peers: ArcSwap::default(),
             authorities_changed_at: AtomicU64::new(0),
             settings,

@@ -271,3 +271,19 @@ fn no_certificate_is_made_for_what_is_no_name_and_no_authority_is_overwritten() 
             .contains("already exists")
     );
 }
+
+#[tokio::test]
+async fn a_drivers_certificate_is_valid_only_where_a_driver_is_expected() {
+    let (pki, name) = (Pki::new(), seams::address::driver_name([127, 0, 0, 1].into()));
+    let client = network(&pki.api("master", "127.0.0.1"));
+    for (holder, hosts) in [("alone", format!("{name},127.0.0.1")), ("beside", name.clone())] {
+        let driver = network(&pki.api(holder, &hosts));
+        let address = echo(&driver).await;
+        for target in [address.clone(), format!("127.0.0.1@{address}")] {
+            let error = ask(&client, &target, "hello").await.unwrap_err();
+            assert_eq!(error.kind(), io::ErrorKind::InvalidData, "{error}");
+        }
+        client.set_peer_name(&address, &name);
+        assert_eq!(ask(&client, &address, "hello").await.unwrap(), "hello");
+    }
+}

@@ -38,6 +38,7 @@ pub const FEATURES: &[Feature] = &[
     DURABLE_IDENTITY,
     ENROLLMENT,
     MACHINE_IDENTITIES,
+    FRAMEWORK_IDENTITIES,
 ];
 
 /// A new cluster begins with a snapshot of a former one: the command `RestoreState`, and the record that says so.
@@ -140,6 +141,13 @@ pub const ENROLLMENT: Feature = Feature {
 pub const MACHINE_IDENTITIES: Feature = Feature {
     since: 17,
     name: "identities that follow their machines, and viewers",
+};
+
+/// The changes of `UpdateEnrollment` from `SetRole` on, their records, and the rules of `SubscribeFramework` for another user
+/// or principal.
+pub const FRAMEWORK_IDENTITIES: Feature = Feature {
+    since: 18,
+    name: "changes of a framework's identity",
 };
 
 /// The version up to which this program can do everything.

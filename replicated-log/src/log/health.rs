@@ -118,6 +118,11 @@ impl<S: StateMachine> ReplicatedLog<S> {
         evidence
     }
 
+    /// The same of all other members, including learners.
+    pub fn evidence_of_members(&self) -> BTreeMap<NodeId, String> {
+        self.0.peers.links().evidence()
+    }
+
     /// Ends this leadership in favour of the candidate that would commit fastest, and records the reason. Returns false if this
     /// replica does not lead, or no candidate can. This bypasses the autopilot; prefer [`ReplicatedLog::set_defects`].
     pub async fn hand_over_to(&self, candidates: &[NodeId], reason: &str) -> bool {

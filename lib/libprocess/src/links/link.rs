@@ -65,10 +65,16 @@ async fn drive(shared: &Shared, address: SocketAddrV4, queue: &Queue) -> io::Res
 
 /// Connects within the time allowed. A peer that cannot be reached is named in the log: it may well reach us, and wait in vain.
 pub(super) async fn connect(shared: &Shared, address: SocketAddrV4) -> io::Result<Sending> {
+    let watcher = shared.table().watched.remove(&address);
     if let Some(connection) = shared.parked.take(address) {
         return Ok(connection);
     }
-    open(shared, address, &address.to_string()).await
+    let connected = open(shared, address, &address.to_string()).await;
+    if let (Err(error), Some(watcher)) = (&connected, watcher) {
+        // It may have stopped waiting.
+        watcher.send(error.to_string()).ok();
+    }
+    connected
 }
 
 /// A new connection to `target`, which is at `address`.

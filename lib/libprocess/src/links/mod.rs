@@ -22,7 +22,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use recurring::RecurringBy;
 use seams::Seams;
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, oneshot};
 use tracing::{debug, warn};
 
 use self::parked::Parked;
@@ -47,6 +47,9 @@ const PARKED_MAX: usize = 100_000;
 
 /// Most timed-out links that are remembered: a whole fleet can time out at once.
 const TIMEOUTS_MAX: usize = 100_000;
+
+/// Most addresses whose next connection is watched at once.
+const WATCHED_MAX: usize = 1024;
 
 /// A link has ended: its connection could not be made, was closed by the peer, broke, or the peer took too little.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -93,6 +96,8 @@ struct Table {
     generations: u64,
     /// Generations that have timed out.
     timed_out: BTreeSet<u64>,
+    /// See [`Links::watch_next_connection`].
+    watched: BTreeMap<SocketAddrV4, oneshot::Sender<String>>,
 }
 
 #[derive(Debug)]
@@ -161,6 +166,17 @@ impl Links {
     /// Whether there is a link to `address`, connected or being connected.
     pub fn is_linked(&self, address: SocketAddrV4) -> bool {
         self.owner.shared.table().links.contains_key(&address)
+    }
+
+    /// Yields the error if the next attempt to connect to `address` fails. It is closed if that succeeds, if there is a link
+    /// already, or by a later call for the same address.
+    pub fn watch_next_connection(&self, address: SocketAddrV4) -> oneshot::Receiver<String> {
+        let ((sender, receiver), mut table) = (oneshot::channel(), self.owner.shared.table());
+        table.watched.retain(|_, it| !it.is_closed());
+        if !table.links.contains_key(&address) && table.watched.len() < WATCHED_MAX {
+            table.watched.insert(address, sender);
+        }
+        receiver
     }
 
     /// Whether that link ended because the peer's host was silent, so that the peer may still run. True at most once.

@@ -6,6 +6,7 @@ use proto::v1::FrameworkInfo;
 use super::Registry;
 use super::pid::ip_in;
 use super::record::Record;
+use crate::version::FRAMEWORK_IDENTITIES;
 use crate::{AgentId, Timestamp};
 
 impl Registry {
@@ -52,10 +53,18 @@ impl Registry {
         }
     }
 
-    /// Whether a known framework may subscribe under another principal: it had none, because authentication was off, or it is a
-    /// managed Kubernetes cluster's and had the manager's.
+    /// Whether a known framework may subscribe under another principal: it had none, because authentication was off, an operator
+    /// has handed it over, or it is a managed Kubernetes cluster's and had the manager's.
     pub(crate) fn may_change_principal(&self, known: &FrameworkInfo, principal: &str) -> bool {
+        let adopter = known.id.as_ref().and_then(|id| self.enrollment.adopter_of(&id.value));
         known.principal.is_none()
+            || adopter == Some(principal)
             || (known.principal() == Role::Manager.name() && self.enrollment.owns_framework(principal, &known.name))
+    }
+
+    /// Whether a framework that subscribes under this principal gets the user that it names. Its identity limits the users, so
+    /// a first subscription with the wrong one would otherwise need a teardown.
+    pub(crate) fn may_change_user(&self, principal: &str) -> bool {
+        self.has(FRAMEWORK_IDENTITIES) && self.enrollment.framework(principal).is_some()
     }
 }

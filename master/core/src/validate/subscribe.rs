@@ -33,7 +33,16 @@ pub fn subscribe(registry: &Registry, subscribe: &Subscribe, config: &Config) ->
             if known.info.principal != info.principal
                 && !registry.may_change_principal(&known.info, info.principal()) =>
         {
-            Err("Changing framework's principal is not allowed.".into())
+            let mut message = "Changing framework's principal is not allowed.".to_owned();
+            if registry.enrollment().framework(info.principal()).is_some() {
+                message += &format!(
+                    " It has '{}'; to hand it over, run `mesoraft identities update {} --adopt={}`",
+                    known.info.principal(),
+                    info.principal(),
+                    known.id
+                );
+            }
+            Err(message)
         }
         _ => Ok(()),
     }

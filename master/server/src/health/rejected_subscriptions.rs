@@ -2,11 +2,11 @@
 
 use std::collections::VecDeque;
 use std::net::IpAddr;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use authorization::{Action, Rights};
-use libprocess::{Body, HttpRequest, HttpResponse};
+use libprocess::{Body, HttpRequest, HttpResponse, Upid};
 use pages::text::printable;
 use proto::v1::FrameworkInfo;
 use proto::v1::scheduler::{Call, call};
@@ -16,7 +16,7 @@ const KEPT: usize = 5;
 /// Longer than the backoff of any driver.
 const SHOWN_FOR: Duration = Duration::from_mins(10);
 const NAME_CHARS_MAX: usize = 100;
-const REASON_CHARS_MAX: usize = 300;
+const REASON_CHARS_MAX: usize = 400;
 
 /// Who has tried to subscribe.
 #[derive(Clone, Debug, PartialEq)]
@@ -55,8 +55,8 @@ struct Rejection {
     at: Instant,
 }
 
-#[derive(Debug, Default)]
-pub(crate) struct RejectedSubscriptions(Mutex<VecDeque<Rejection>>);
+#[derive(Clone, Debug, Default)]
+pub(crate) struct RejectedSubscriptions(Arc<Mutex<VecDeque<Rejection>>>);
 
 impl RejectedSubscriptions {
     fn lock(&self) -> MutexGuard<'_, VecDeque<Rejection>> {
@@ -73,6 +73,12 @@ impl RejectedSubscriptions {
             at: Instant::now(),
         });
         latest.truncate(KEPT);
+    }
+
+    /// A driver has failed to authenticate.
+    pub(crate) fn record_wrong_secret(&self, driver: &Upid) {
+        let reason = "its principal is unknown or revoked, or its password is wrong; a password file must not end with a newline";
+        self.record(Applicant::new(*driver.address.ip(), None), reason);
     }
 
     pub(crate) fn record_response(&self, applicant: Option<Applicant>, response: &HttpResponse) {

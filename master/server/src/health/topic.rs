@@ -57,6 +57,7 @@ topics! {
     AgentsUnregistered = "agents-do-not-register",
     AgentsImpaired = "agents-cannot-start-tasks",
     FrameworkAway = "a-framework-is-disconnected",
+    FrameworkIdentity = "a-framework-does-not-match-its-identity",
     NoOffers = "a-framework-gets-no-offers",
     UnlimitedMemory = "agents-cannot-limit-memory",
 }

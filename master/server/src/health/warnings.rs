@@ -8,6 +8,7 @@ use crate::leadership::agents::impaired;
 use crate::leadership::offers::starvation;
 use crate::replication::agreement;
 use crate::security::exposure;
+use crate::security::identities::mistakes;
 use crate::zookeeper::store;
 
 const PAUSED: &str =
@@ -33,6 +34,7 @@ impl Warnings {
         all.add(Topic::UnlimitedMemory, impaired::memory_warnings(context));
         all.add(Topic::NoOffers, starvation::warnings(context, rights));
         all.add(Topic::FrameworkAway, context.rejected_subscriptions.warnings(rights));
+        all.add(Topic::FrameworkIdentity, mistakes::warnings(context, rights));
         all.add(Topic::Load, context.overload.usage.warnings(registry, rights));
         all.add(Topic::SettingsDiffer, agreement::warnings(context));
         all.add(Topic::Zone, agreement::zone_warning(context));
@@ -43,6 +45,10 @@ impl Warnings {
         );
         all.add(Topic::SettingMistake, context.authentication.principals.warnings());
         all.add(Topic::Authority, context.authentication.identities.warning());
+        all.add(
+            Topic::Authority,
+            context.authentication.identities.rotation.warning(rights),
+        );
         all.add(Topic::FrameworkAway, excluded.frameworks.clone());
         all.add(Topic::AgentsUnregistered, excluded.strangers.clone());
         all.add(Topic::SettingMistake, config.warnings.iter().cloned());

@@ -12,6 +12,7 @@ use crate::actor::Context;
 use crate::leadership::Origin;
 use crate::leadership::frameworks::drivers::decoding::decode;
 use crate::leadership::peers::authentication::{challenge, greeting, may_authenticate_for, report};
+use crate::security::drivers;
 
 const AUTHENTICATE: &str = "mesos.internal.AuthenticateMessage";
 const ACTOR: &str = "relay-authenticator(";
@@ -48,8 +49,12 @@ impl Authentications {
                 return true;
             };
             if let (Answer::Completed, Some(client)) = (&answer, client) {
+                drivers::declare(context, client.address);
                 // The end of this link ends the proof.
                 links.link(client.address);
+            }
+            if answer == Answer::Failed {
+                context.rejected_subscriptions.record_wrong_secret(from);
             }
             (number, report(context, from, answer))
         } else if let Some(client) = client_of(message) {
@@ -57,6 +62,7 @@ impl Authentications {
                 context.metrics.dropped_message();
                 return true;
             }
+            drivers::expect(context, links, from);
             let number = self.sessions.begin(&qualify(&client, message), &authenticatee);
             let deadline = Instant::now() + context.config.authentication_v0_timeout;
             self.deadlines.extend(number.map(|number| (deadline, number)));

@@ -323,6 +323,7 @@ impl Drivers {
         subscribe: call::Subscribe,
         force: bool,
     ) -> Result<Option<Request>, String> {
+        crate::security::drivers::expect(&self.context, &self.links, from);
         let standing = self.authentications.standing(&self.context, from, message);
         if standing == Standing::Pending {
             // The driver repeats it.

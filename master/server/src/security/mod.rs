@@ -4,6 +4,7 @@ pub(crate) mod access;
 pub(crate) mod agent_names;
 pub(crate) mod audited;
 pub(crate) mod authentication;
+pub(crate) mod drivers;
 pub(crate) mod exposure;
 pub(crate) mod identities;
 pub(crate) mod secrets;

@@ -98,8 +98,8 @@ impl Registry {
         })
     }
 
-    /// What is recorded of a framework that says `info` of itself. `user` and `checkpoint` never change, as in Mesos; a
-    /// changed principal is rejected, except as [`Registry::may_change_principal`] says.
+    /// What is recorded of a framework that says `info` of itself. As in Mesos, `user` and `checkpoint` stay, and a changed
+    /// principal is rejected. [`Registry::may_change_user`] and [`Registry::may_change_principal`] have the exceptions.
     fn merged(
         &self,
         framework_id: &FrameworkId,
@@ -122,7 +122,9 @@ impl Registry {
         if info.principal != known.info.principal && !takes_up_principal {
             return Err(Rejection::PrincipalChanged);
         }
-        info.user.clone_from(&known.info.user);
+        if !(subscribes && self.may_change_user(info.principal())) {
+            info.user.clone_from(&known.info.user);
+        }
         info.checkpoint = known.info.checkpoint;
         let info = Decoded::new(info);
         let info_changed = info != known.info;

@@ -54,6 +54,7 @@ impl DriverProbes {
     pub(super) fn start_round(&mut self, context: &Context, limit: Duration) {
         self.sample.start_round(self.addresses.iter().copied());
         for &address in &self.addresses {
+            crate::security::drivers::declare(context, address);
             let network = context.seams.network.clone();
             self.in_flight.spawn(async move {
                 let connected = timeout(limit, network.connect(&address.to_string())).await;

@@ -46,6 +46,9 @@ pub(crate) struct Evidence {
     pub(crate) unregistered_agents: Option<String>,
     /// Faults that do not keep it from leading, a sentence each.
     pub(crate) warnings: Vec<String>,
+    /// During a rotation: its peers that still use a certificate of the former authority.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(super) outdated_peers: Vec<String>,
     pub(super) stuck: bool,
     /// It has handed over lately, and may get its defect again if it leads.
     pub(super) resting: bool,

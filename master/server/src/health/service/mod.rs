@@ -107,6 +107,13 @@ pub(super) fn others(context: &Context) -> Voters {
     )
 }
 
+/// Also those of learners, to which the drivers behind a relay are connected.
+pub(crate) fn outdated_peers_of_others(context: &Context) -> impl Iterator<Item = String> {
+    let texts = context.log.evidence_of_members().into_values();
+    let evidence = texts.filter_map(|text| serde_json::from_str::<Evidence>(&text).ok());
+    evidence.flat_map(|it| it.outdated_peers)
+}
+
 /// Runs until it is aborted, or the master has to exit.
 pub(crate) async fn run(context: Arc<Context>) {
     let (mut checks, progress) = (Checks::default(), stalls::event_loop("the master's event loop"));
@@ -191,6 +198,13 @@ impl Checks {
             all_agents_impaired: context.impaired_agents.load().len() >= registry.agent_count().max(1),
             unregistered_agents: service.excluded.load().problem.clone(),
             warnings: self.warnings.clone(),
+            outdated_peers: context
+                .authentication
+                .identities
+                .rotation
+                .outdated_peers
+                .load()
+                .to_vec(),
             stuck: self.ticks_without_progress >= SILENT_TICKS,
             resting: self.persistence.suspected().is_some(),
             suspected: self.persistence.suspected().map(Defect::rank),

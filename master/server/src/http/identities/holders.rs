@@ -83,14 +83,25 @@ impl Handler<'_> {
                 .collect()
         };
         let (_, secrets) = authentication.identities.authority()?;
-        Ok(secrets
+        let caller = secrets
             .verify_grant(grant, &agent.id, headers_of)
-            .map(|(principal, expires_at)| {
-                let mut review = Review::default();
-                review.acls = self.context.rights(Some(&principal)).export();
-                (review.principal, review.has_expired) = (principal, expires_at <= self.now());
-                review
-            }))
+            .map(|(principal, expires_at)| (principal, expires_at <= self.now()))
+            .or_else(|| Some((self.monitor_of(grant)?, false)));
+        Ok(caller.map(|(principal, has_expired)| {
+            let mut review = Review::default();
+            review.acls = self.context.rights(Some(&principal)).export();
+            (review.principal, review.has_expired) = (principal, has_expired);
+            review
+        }))
+    }
+
+    /// The monitor that an `Authorization` header proves. Exporters cannot get grants, and this password is worth little.
+    fn monitor_of(&self, header: &str) -> Option<String> {
+        let (principal, directory) = (self.context.authentication.verify(Some(header))?, self.directory());
+        let is_monitor = directory
+            .of_principal(&principal)
+            .any(|it| it.is_live() && it.role == Role::Monitor);
+        is_monitor.then(|| principal.to_string())
     }
 
     /// The identity of a Kubernetes cluster's framework, stored or new.

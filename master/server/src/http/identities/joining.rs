@@ -1,6 +1,5 @@
 //! The calls of `mesoraft init` and `mesoraft join`.
 
-use std::net::Ipv4Addr;
 use std::sync::Arc;
 
 use enrollment::{Admission, Arrival, Change, Claim, Denial, Identity, Join, Replacement, Role, State, Token, Trust};
@@ -210,6 +209,7 @@ impl Handler<'_> {
                     held.principal
                 )))
             }
+            (Role::Framework { .. }, _) => self.move_framework(held, token).await,
             _ => Ok(()),
         }
     }
@@ -218,7 +218,7 @@ impl Handler<'_> {
     async fn admit(&self, join: &Join, requests: &[Request], token: &Token) -> Result<(), Failure> {
         let mut arrival = match token.role.is_service() {
             true => self.arrival_of_machine(join, requests, token).await?,
-            false => arrival_of_client(requests, token),
+            false => arrival_of_client(requests, token, &self.hosts_of_client(token)),
         };
         let (generation, status) = (
             self.directory().authority()?.generation,
@@ -346,13 +346,18 @@ impl Handler<'_> {
     }
 }
 
-fn arrival_of_client(requests: &[Request], token: &Token) -> Arrival {
+fn arrival_of_client(requests: &[Request], token: &Token, hosts: &[String]) -> Arrival {
     let mut arrival = Arrival::default();
     for request in requests {
         let mut identity = Identity::default();
-        (identity.id, identity.role) = (request.id.clone(), request.claim.role.clone());
+        identity.id.clone_from(&request.id);
+        // The text of a token has the permissions that it was created with, which may have been updated since.
+        identity.role = match request.claim.role.name() == token.role.name() {
+            true => token.role.clone(),
+            false => request.claim.role.clone(),
+        };
         identity.principal.clone_from(&token.principal);
-        identity.hosts = token.addresses.iter().map(Ipv4Addr::to_string).collect();
+        identity.hosts = hosts.to_vec();
         arrival.identities.push(identity);
     }
     arrival

@@ -1,6 +1,7 @@
 //! `/enrollment`: decodes a call, and passes it to the module for its kind of caller.
 
 mod addresses;
+mod frameworks;
 mod holders;
 mod inspection;
 mod joining;
@@ -13,7 +14,7 @@ use std::sync::Arc;
 
 use enrollment::{Bundle, Call, Claim, Denial, Directory, Identity, Pems, Role, SECOND, Token, Trust};
 use libprocess::{HttpRequest, HttpResponse};
-use master_core::version::MACHINE_IDENTITIES;
+use master_core::version::{Feature, MACHINE_IDENTITIES};
 use seams::Peek;
 use serde_json::{Value, json};
 
@@ -118,11 +119,15 @@ impl Handler<'_> {
 
     /// Errors: an earlier release may still lead, and would not understand `what`.
     fn require_version(&self, what: &str) -> Result<(), Failure> {
-        match self.has_machine_identities() {
+        self.require(MACHINE_IDENTITIES, what)
+    }
+
+    fn require(&self, feature: Feature, what: &str) -> Result<(), Failure> {
+        match self.context.published.load().registry.has(feature) {
             true => Ok(()),
             false => Err(forbidden(format!(
                 "{what} needs cluster version {}: upgrade all masters, and release the version",
-                MACHINE_IDENTITIES.since
+                feature.since
             ))),
         }
     }

@@ -1,14 +1,15 @@
 //! The calls of `mesoraft tokens` and `mesoraft identities`.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use enrollment::compat::hide_viewers;
-use enrollment::{Call, Cause, Change, Denial, Role};
+use enrollment::{Call, Cause, Change, Denial, Directory, Identity, Role};
 use seams::Peek;
 use serde_json::{Value, json};
 
 use super::{Handler, forbidden};
-use crate::security::identities::{Failure, commit, rotation};
+use crate::security::identities::{Failure, commit, rotation, upkeep};
 
 impl Handler<'_> {
     pub(super) async fn operate(&self, call: Call) -> Result<Value, Failure> {
@@ -20,7 +21,8 @@ impl Handler<'_> {
             ));
         }
         match call {
-            Call::Identities => Ok(hide_viewers(json!(Vec::from_iter(directory.identities())))),
+            Call::Identities => Ok(hide_viewers(list_identities(&directory))),
+            Call::Update(update) => self.update_framework(update).await.map(|()| Value::Null),
             Call::Tokens => Ok(hide_viewers(json!(Vec::from_iter(directory.tokens())))),
             Call::CreateToken(token) => {
                 audit.describe_change(
@@ -30,6 +32,8 @@ impl Handler<'_> {
                 if token.role == Role::Viewer {
                     self.require_version("a viewer")?;
                 }
+                // A new holder of a name inherits nothing from a former one.
+                upkeep::withdraw_stale_concessions(context).await?;
                 commit(context, Change::AddToken(token)).await?;
                 Ok(json!(self.trust()?))
             }
@@ -44,11 +48,11 @@ impl Handler<'_> {
                     .map(|_| Value::Null)
             }
             Call::Revoke(ids) => self.revoke(ids).await,
-            Call::Overview => Ok(json!(rotation::overview(context)?)),
+            Call::Overview => Ok(json!(rotation::overview(context).await?)),
             Call::Rotate(generation) => {
                 audit.describe_change("ROTATE_AUTHORITY", || json!({"generation": generation}));
                 rotation::begin(context, generation).await?;
-                Ok(json!(rotation::overview(context)?))
+                Ok(json!(rotation::overview(context).await?))
             }
             Call::FinishRotation(generation) => {
                 audit.describe_change("FINISH_ROTATION", || json!({"generation": generation}));
@@ -70,7 +74,7 @@ impl Handler<'_> {
             ));
         }
         rotation::finish(self.context, generation).await?;
-        Ok(json!(rotation::overview(self.context)?))
+        Ok(json!(rotation::overview(self.context).await?))
     }
 
     async fn revoke(&self, ids: Vec<String>) -> Result<Value, Failure> {
@@ -91,4 +95,15 @@ impl Handler<'_> {
         principals.retain(|it| self.context.authentication.is_in_file(it));
         Ok(json!(principals))
     }
+}
+
+fn list_identities(directory: &Directory) -> Value {
+    let entry = |identity: &Arc<Identity>| {
+        let mut entry = json!(identity);
+        if identity.is_live() && directory.is_exempt(&identity.principal) {
+            entry["executor_tokens"] = false.into();
+        }
+        entry
+    };
+    directory.identities().map(entry).collect()
 }

@@ -18,6 +18,7 @@ use crate::actor::Context;
 use crate::leadership::frameworks::drivers::{Named, named};
 use crate::leadership::handlers::Gate;
 use crate::leadership::timers::Timer;
+use crate::security::drivers;
 
 const AGENT_UPDATES: [&str; 4] = [
     "mesos.internal.StatusUpdateMessage",
@@ -140,6 +141,9 @@ impl Gate<'_> {
         if !pid.claimed_host().is_none_or(may_claim) {
             self.reject(message, "an agent with another host name is registered at its address");
         } else if may_authenticate_for(pid, &client) {
+            if !is_agent(&client) {
+                drivers::expect(self.context, &self.context.links, pid);
+            }
             self.begin_session(&client, Authenticatee { pid, origin });
         } else {
             self.reject(message, "it tries to authenticate a process at another address");
@@ -233,6 +237,8 @@ impl Gate<'_> {
                     named(&AuthenticationErrorMessage { error }),
                 );
                 return None;
+            } else if !is_agent(&client) && step.as_ref().is_some_and(|it| it.answer == Answer::Failed) {
+                self.context.rejected_subscriptions.record_wrong_secret(&client);
             }
         }
         self.session_step(number, peer, step)

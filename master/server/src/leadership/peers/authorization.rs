@@ -23,6 +23,7 @@ use super::authentication::driver_principal;
 use crate::leadership::handlers::Authorizer;
 use crate::leadership::offers::accept::Pool;
 use crate::security::audited;
+use crate::security::identities::mistakes;
 
 impl Authorizer<'_> {
     fn rights(&self, principal: Option<&str>) -> Rights {
@@ -89,8 +90,9 @@ impl Authorizer<'_> {
             return Ok(());
         }
         Err(format!(
-            "Not authorized to register framework {id} with roles {{ {} }}",
-            roles.join(", ")
+            "Not authorized to register framework {id} with roles {{ {} }}{}",
+            roles.join(", "),
+            mistakes::advice_on_roles(self.registry, info.principal(), &roles)
         ))
     }
 
@@ -161,9 +163,9 @@ impl Authorizer<'_> {
             "launch task {task_id} of framework {} under user '{user}'{}",
             pool.framework_id,
             if is_barred(user) {
-                " without --root_submissions set"
+                " without --root_submissions set".to_owned()
             } else {
-                ""
+                mistakes::advice_on_user(self.registry, framework.principal(), user)
             }
         );
         Some((task_id, what))

@@ -19,6 +19,7 @@ use crate::leadership::frameworks::drivers::send_error;
 use crate::leadership::handlers::Messenger;
 use crate::leadership::launches::messages::{Circumstances, Launch};
 use crate::metrics::Event;
+use crate::security::identities::info_for_agents;
 
 /// Looking through one agent's tasks costs about as much as visiting so many of a framework.
 const TASKS_PER_AGENT_LOOKUP: usize = 2;
@@ -114,7 +115,7 @@ impl<'a> Messenger<'a> {
         let open = |task| keys.open(&launch.framework_id, task);
         let circumstances = Circumstances {
             launched_at: launched_at.filter(|_| agent.deduplicates_launches),
-            framework: framework.info.clone(),
+            framework: info_for_agents(self.registry, &framework.info),
             pid: self.pid_for_agents(&launch.framework_id),
             version: agent.resource_version,
             providers: self.registry.providers(&agent.id).to_vec(),
@@ -200,7 +201,12 @@ impl<'a> Messenger<'a> {
         Some(UpdateFrameworkMessage {
             framework_id: framework_id.to_proto(),
             pid: Some(self.pid_for_agents(framework_id)),
-            framework_info: Some(framework.info.message().as_ref().clone()),
+            framework_info: Some(
+                info_for_agents(self.registry, &framework.info)
+                    .message()
+                    .as_ref()
+                    .clone(),
+            ),
         })
     }
 

@@ -150,6 +150,22 @@ impl View<'_> {
         }
     }
 
+    /// The principals of the frameworks with an identity whose schedulers are probably running, but have lost their leader or
+    /// their relay. No master knows which certificate they use.
+    pub(crate) fn returning_frameworks(&self) -> Vec<String> {
+        let is_new_leader = self.tenure.started().elapsed() < self.context.config.total_ping_timeout();
+        let is_returning = |id| match self.frameworks.get(id).filter(|it| it.subscribed_at().is_some()) {
+            Some(it) => !it.is_subscribed() && it.relayed().is_some_and(|relayed| !relayed.has_left.is_closed()),
+            None => is_new_leader,
+        };
+        let returning = self.registry.frameworks().filter(|it| is_returning(&it.id));
+        let principals = returning.map(|it| it.info.principal());
+        principals
+            .filter(|it| self.registry.enrollment().framework(it).is_some())
+            .map(str::to_owned)
+            .collect()
+    }
+
     pub(crate) fn has(&self, feature: Feature) -> bool {
         self.registry.has(feature)
     }

@@ -2,6 +2,7 @@
 //!
 //! `http/identities/` has the calls that change them, and `docs/internals/enrollment.md` the design.
 
+pub(crate) mod mistakes;
 mod permissions;
 pub(crate) mod rotation;
 pub(crate) mod upkeep;
@@ -12,11 +13,12 @@ use std::sync::Arc;
 use arc_swap::{ArcSwap, ArcSwapOption};
 use authorization::Acls;
 use credentials::Credential;
-use enrollment::{Authority, Change, Denial, Directory, Role, Secrets};
+use enrollment::{Authority, Change, Denial, Directory, EXECUTOR_TOKENS_LABEL, Role, Secrets};
 use libprocess::Upid;
 use master_core::command::UpdateEnrollment;
 use master_core::registry::AgentRecord;
-use master_core::{AgentId, Registry, Timestamp};
+use master_core::{AgentId, Decoded, Registry, Timestamp};
+use proto::v1::{FrameworkInfo, Label};
 
 use crate::SecretsKeys;
 use crate::actor::Context;
@@ -42,6 +44,7 @@ pub(crate) struct Identities {
     /// The last authority that was decrypted.
     opened: ArcSwapOption<(Arc<Authority>, Arc<Secrets>)>,
     permissions: permissions::Cache,
+    pub(crate) rotation: rotation::Progress,
 }
 
 impl std::fmt::Debug for Identities {
@@ -57,6 +60,7 @@ impl Identities {
             keys,
             opened: ArcSwapOption::empty(),
             permissions: Default::default(),
+            rotation: Default::default(),
         }
     }
 
@@ -176,6 +180,19 @@ pub(crate) fn grant(context: &Context, header: &str, address: &str) -> Result<Op
         &agent.id,
         context.seams.clock.now_micros(),
     )))
+}
+
+/// A framework's information as agents get it: with the exemption of its executors, if it has one.
+pub(crate) fn info_for_agents(registry: &Registry, info: &Decoded<FrameworkInfo>) -> Decoded<FrameworkInfo> {
+    if !registry.enrollment().is_exempt(info.principal()) {
+        return info.clone();
+    }
+    let mut info = FrameworkInfo::clone(info);
+    info.labels.get_or_insert_default().labels.push(Label {
+        key: EXECUTOR_TOKENS_LABEL.to_owned(),
+        value: Some(false.to_string()),
+    });
+    Decoded::new(info)
 }
 
 /// At which an agent has last registered.

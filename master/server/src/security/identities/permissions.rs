@@ -58,7 +58,10 @@ fn allowed(registry: &Registry, identity: &Identity, action: Action) -> Option<V
     let only = |object: &str| Some(vec![object.to_owned()]);
     match (&identity.role, action) {
         (Role::Operator, _) | (Role::Agent, RegisterAgents) => None,
-        (Role::Monitor | Role::Viewer, GetEndpoints) => only("/metrics/snapshot"),
+        (Role::Viewer, GetEndpoints) => only("/metrics/snapshot"),
+        (Role::Monitor, GetEndpoints) => Some(["/metrics/snapshot", "/monitor/statistics"].map(str::to_owned).into()),
+        // Otherwise an agent's totals would lack its reservations, and its statistics would be empty.
+        (Role::Monitor, ViewRoles | ViewContainers) => None,
         // Not sandboxes or the ZooKeeper store, which hold the secrets of tasks.
         (
             Role::Viewer,

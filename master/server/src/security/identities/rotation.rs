@@ -3,12 +3,54 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use arc_swap::ArcSwap;
+use authorization::{Action, Rights};
 use enrollment::{Authority, Change, Overview, Role, Secrets};
 use seams::Peek;
 use seams::address::host;
 
 use super::{Failure, commit, with_issuer};
-use crate::actor::Context;
+use crate::actor::{self, Context};
+use crate::health::service;
+
+/// Of each master. The list travels with the probes between members.
+const OUTDATED_PEERS_MAX: usize = 20;
+const PENDING_SHOWN_MAX: usize = 3;
+
+/// What this master has last observed of a rotation.
+#[derive(Default)]
+pub(crate) struct Progress {
+    /// Its peers that still use a certificate of the former authority.
+    pub(crate) outdated_peers: ArcSwap<Vec<String>>,
+    /// While it leads: see [`Overview::pending`].
+    pub(super) pending: ArcSwap<Vec<String>>,
+}
+
+impl Progress {
+    /// For `status`.
+    pub(crate) fn warning(&self, rights: &Rights) -> Option<String> {
+        let pending = self.pending.load();
+        let (first, rest) = pending.split_at(pending.len().min(PENDING_SHOWN_MAX));
+        let text = format!("the rotation waits for {}", first.join(", "));
+        (!first.is_empty() && rights.allows_all(Action::ViewFrameworks)).then(|| match rest.len() {
+            0 => text,
+            others => format!("{text}, and {others} more"),
+        })
+    }
+}
+
+/// Renewed files do not show what a program uses: libmesos reads its certificate once.
+pub(super) async fn observe_peers(context: &Context) -> Result<(), Failure> {
+    let identities = &context.authentication.identities;
+    let authority = identities.directory().authority()?.clone();
+    let mut peers = match authority.roots.first().filter(|_| authority.is_rotating).cloned() {
+        Some(root) => with_issuer(context, move |issuer| issuer.outdated_peers(&root.api)).await?,
+        None => Vec::new(),
+    };
+    peers.truncate(OUTDATED_PEERS_MAX);
+    identities.rotation.outdated_peers.store(Arc::new(peers));
+    Ok(())
+}
 
 /// Does nothing unless `generation` is the present one, and is complete.
 pub(crate) async fn begin(context: &Context, generation: u32) -> Result<(), Failure> {
@@ -56,8 +98,9 @@ pub(super) async fn store(context: &Context, mut authority: Authority, secrets: 
     Ok(())
 }
 
-/// A rotation waits for members, admitted agents and frameworks. Other holders catch up when they return.
-pub(crate) fn overview(context: &Context) -> Result<Overview, Failure> {
+/// A rotation waits until members, admitted agents and frameworks have renewed, and no connection of a master rests on an old
+/// certificate. Other holders catch up when they return.
+pub(crate) async fn overview(context: &Context) -> Result<Overview, Failure> {
     let published = context.published.load_full();
     let (directory, mut overview) = (published.registry.enrollment(), Overview::default());
     let authority = directory.authority()?;
@@ -102,5 +145,18 @@ pub(crate) fn overview(context: &Context) -> Result<Overview, Failure> {
             .map(|(kind, host)| format!("the {kind} at {host} (has no identity)")),
     );
     overview.pending.sort();
+    overview.pending.extend(unconverted_programs(context).await?);
     Ok(overview)
+}
+
+async fn unconverted_programs(context: &Context) -> Result<Vec<String>, Failure> {
+    let own = context.authentication.identities.rotation.outdated_peers.load_full();
+    let peers = BTreeSet::from_iter(service::outdated_peers_of_others(context).chain(own.iter().cloned()));
+    let returning = actor::ask(context, |leadership| leadership.view().returning_frameworks()).await;
+    let returning = returning.ok_or_else(|| Failure::Unavailable("this master is not leading".to_owned()))?;
+    let peers = peers
+        .iter()
+        .map(|it| format!("{it} (still uses its old certificate: restart it after the renewal)"));
+    let returning = returning.iter().map(|it| format!("{it} (has yet to resubscribe)"));
+    Ok(peers.chain(returning).collect())
 }

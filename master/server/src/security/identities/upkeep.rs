@@ -47,36 +47,65 @@ async fn is_current(context: &Context, revocations: Option<u128>) -> bool {
 }
 
 pub(crate) async fn maintain(context: Arc<Context>) {
-    let (mut failures, mut rounds_led) = (RecurringBy::default(), 0);
+    let (mut failures, mut rounds) = (RecurringBy::default(), Rounds::default());
+    let identities = &context.authentication.identities;
     loop {
         sleep(LEADER_INTERVAL).await;
-        if !context.leader.peek().is_here() || !context.authentication.identities.has_authority() {
-            rounds_led = 0;
+        if !identities.has_authority() {
             continue;
         }
-        match maintain_once(&context, rounds_led).await {
-            Ok(()) => rounds_led += 1,
-            Err(error) if failures.is_due_at_once(&()) => {
-                tracing::warn!(%error, "cannot maintain the authority; retrying");
-            }
-            Err(_) => {}
+        let mut outcome = rotation::observe_peers(&context).await;
+        if !context.leader.peek().is_here() {
+            rounds = Rounds::default();
+            identities.rotation.pending.store(Arc::default());
+        } else if outcome.is_ok() {
+            outcome = maintain_once(&context, &mut rounds).await;
+        }
+        if let Err(error) = outcome
+            && failures.is_due_at_once(&())
+        {
+            tracing::warn!(%error, "cannot maintain the authority; retrying");
         }
     }
 }
 
-async fn maintain_once(context: &Context, round: u64) -> Result<(), Failure> {
-    let (authority, secrets) = context.authentication.identities.authority()?;
+/// Of one leadership.
+#[derive(Default)]
+struct Rounds {
+    completed: u64,
+    /// In the last one, a rotation had nothing to wait for.
+    was_ready: bool,
+}
+
+async fn maintain_once(context: &Context, rounds: &mut Rounds) -> Result<(), Failure> {
+    let identities = &context.authentication.identities;
+    let (authority, secrets) = identities.authority()?;
     if crate::security::secrets::shared_key(context).is_some_and(|key| key.key_of(&authority.sealed).is_none()) {
         rotation::store(context, Authority::clone(&authority), &secrets).await?;
     }
-    let overview = rotation::overview(context)?;
-    if overview.is_rotating && overview.pending.is_empty() {
+    let overview = rotation::overview(context).await?;
+    let is_ready = overview.is_rotating && overview.pending.is_empty();
+    identities.rotation.pending.store(Arc::new(overview.pending));
+    // Twice, because a peer that moves to another master is seen by none for a moment.
+    if std::mem::replace(&mut rounds.was_ready, is_ready) && is_ready {
         rotation::finish(context, overview.generation).await?;
     }
-    if round.is_multiple_of(ROUNDS_PER_PRUNING) {
+    if rounds.completed.is_multiple_of(ROUNDS_PER_PRUNING) {
         prune(context).await?;
     }
+    rounds.completed += 1;
     Ok(())
+}
+
+/// Removes the exemptions and handovers that have served their purpose. There are none before their cluster version.
+pub(crate) async fn withdraw_stale_concessions(context: &Context) -> Result<(), Failure> {
+    let (published, now) = (context.published.load_full(), context.seams.clock.now_micros());
+    let is_pending = |id: &str, principal: &str| {
+        let framework = published.registry.framework(&id.into());
+        framework.is_some_and(|it| it.info.principal() != principal)
+    };
+    let stale = published.registry.enrollment().stale_concessions(now, is_pending);
+    commit(context, Change::Withdraw(stale)).await.map(drop)
 }
 
 async fn prune(context: &Context) -> Result<(), Failure> {
@@ -101,5 +130,5 @@ async fn prune(context: &Context) -> Result<(), Failure> {
     for change in [Change::End(vanished, Cause::Gone), Change::Normalize, Change::Forget] {
         commit(context, change).await?;
     }
-    Ok(())
+    withdraw_stale_concessions(context).await
 }

@@ -134,6 +134,7 @@ impl FrameworkHandler<'_> {
             tracing::debug!(%from, "the driver retried a subscription that is still in flight");
             return;
         }
+        crate::security::drivers::expect(self.context, &self.context.links, from);
         let knows_id = has_id(&subscribe.framework_info);
         let caller = Caller::Driver {
             pid: from.clone(),
