@@ -6,6 +6,7 @@ use cluster_tests::containers::{Host, Stage, resources, shell_task};
 use cluster_tests::framework::mesos_go;
 use cluster_tests::image::Layer;
 use cluster_tests::processes;
+use cluster_tests::subscriber::framework_info;
 use cluster_tests::wait::wait_until;
 use serde_json::{Value, json};
 
@@ -87,14 +88,28 @@ fn a_v0_executor_runs_tasks_across_an_agent_restart() -> Result<()> {
 
 #[test]
 #[ignore = "needs Go"]
-fn a_v0_executor_cannot_bypass_executor_authentication() -> Result<()> {
+fn a_v0_executor_cannot_bypass_executor_authentication_unless_its_framework_is_exempt() -> Result<()> {
     let cluster = Cluster::builder().masters(1).agents(1);
     let mut stage = Stage::new(cluster.agent_flag("--authenticate_http_executors").start()?)?;
     stage.launch(&[task("rejected")?])?;
-    stage.until("rejected", "TASK_FAILED")?;
+    let failed = stage.until("rejected", "TASK_FAILED")?;
+    ensure!(
+        failed["message"].to_string().contains("authentication token"),
+        "{failed}"
+    );
     let output = stage.read(EXECUTOR, "stdout")?;
     ensure!(output == "DRIVER_STOPPED\n", "{output}");
     ensure!(stage.cluster.agents[0].log_text().contains("rejected a v0 executor"));
+
+    let mut info = framework_info("containers");
+    (info["id"], info["roles"]) = (stage.scheduler.framework_id()?, json!(["apps"]));
+    info["labels"] = json!({"labels": [{"key": "mesoraft.executor_tokens", "value": "false"}]});
+    let update = json!({"type": "UPDATE_FRAMEWORK", "update_framework": {"framework_info": info}});
+    assert_eq!(stage.scheduler.call(update)?.status, 200);
+    let mut exempt = task("exempt")?;
+    exempt["executor"]["executor_id"]["value"] = json!("exempt");
+    stage.launch(&[exempt])?;
+    stage.until("exempt", "TASK_RUNNING")?;
     stage.passed()
 }
 

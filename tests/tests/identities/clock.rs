@@ -93,3 +93,19 @@ fn after_months_a_revoked_machine_stays_out_and_a_vanished_one_has_expired() -> 
         start 1 agent; eventually has_agents 1"#,
     ])
 }
+
+#[test]
+#[ignore = "needs libfaketime"]
+fn status_warns_of_a_renewed_certificate_that_its_program_has_not_reloaded() -> Result<()> {
+    run(&[
+        CLOCK,
+        r#"mkdir -p 1/etc/mesoraft
+        printf 'MESOS_ZK_%s\n' PORT=2181 STORE=true TLS_PORT=2281 TLS_ONLY=true REQUIRE_CLIENT_CERT=true > 1/etc/mesoraft/master
+        on 1 init --agent=false; token framework shop --dir=shop
+        env -u LD_PRELOAD python3 $CARGO_MANIFEST_DIR/tests/identities/store_client.py $NET.1 shop > session &
+        eventually grep connected session
+        set_clock +705d
+        eventually 'mesoraft identities renew --tls_dir=shop && openssl x509 -in shop/cert.pem -checkend $((700 * 86400))'
+        eventually 'mesoraft status 2>&1 | grep "shop.* expires on .*restart its program"'"#,
+    ])
+}

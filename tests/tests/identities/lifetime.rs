@@ -24,14 +24,21 @@ fn certificates_renew_themselves_also_after_everything_was_off_beyond_their_life
 #[test]
 fn a_rotation_survives_a_failover_and_no_task_notices() -> Result<()> {
     run(&[
+        "mkdir -p 1/etc/mesoraft
+        printf 'MESOS_ZK_%s\\n' PORT=2181 STORE=true TLS_PORT=2281 TLS_ONLY=true REQUIRE_CLIENT_CERT=true > 1/etc/mesoraft/master",
         FULL_CLUSTER,
         r#"start_task
         token operator laptop --dir=laptop; token framework shop --dir=shop; cp -r laptop old
         mesoraft identities rotate > progress & rotation=$!
         eventually 'grep "shop .needs" progress'
         former=$(leader 1); stop $former master
+        start $former master; eventually mesoraft status
+        # Only a follower sees that this program still uses the old certificate.
+        python3 $CARGO_MANIFEST_DIR/tests/identities/store_client.py $NET.$(($(leader 1) % 3 + 1)) shop > session & client=$!
+        eventually grep connected session
         mesoraft identities renew --tls_dir=shop
-        start $former master
+        eventually 'mesoraft status 2>&1 | grep "rotation waits for shop at .*restart it"'
+        kill $client
         wait $rotation
         grep 'rotation 1 is complete' progress
         eventually absent $(sed -n 12p old/ca.pem) ?/etc/mesoraft/identity/{master,agent}/ca.pem

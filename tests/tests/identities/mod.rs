@@ -1,8 +1,10 @@
 //! `init`, `join`, and the life of the identities that they issue, with real processes and default settings.
 
 mod addresses;
+mod apache_driver;
 mod clock;
 mod defaults;
+mod frameworks;
 mod interrupted_restore;
 mod joining;
 mod leaving;
