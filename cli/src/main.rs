@@ -116,6 +116,8 @@ enum Command {
     Snapshot(commands::snapshot::Args),
     /// Import quotas, weights, maintenance schedules and agents from another cluster to bootstrap a new one
     Import(commands::import::Args),
+    /// Finish the migration of an Apache Mesos cluster that `mesoraft init --import` has begun
+    Migration(commands::migration::Args),
     /// Inspect the masters' ZooKeeper store, and copy trees to and from an ensemble
     Zk(commands::zk::Args),
     /// Rehearse a failover and measure it
@@ -207,6 +209,7 @@ fn main() -> ExitCode {
         Command::Weights(args) => commands::weights::main(args),
         Command::Snapshot(args) => commands::snapshot::main(args),
         Command::Import(args) => commands::import::main(args),
+        Command::Migration(args) => commands::migration::main(args),
         Command::Zk(args) => commands::zk::main(args),
         #[cfg(feature = "chaos")]
         Command::Chaos(args) => commands::chaos::main(args),

@@ -102,6 +102,16 @@ pub fn trust(ca_file: Option<&str>) -> Result<()> {
     Ok(())
 }
 
+/// As [`trust`], with the `ca.pem` of a certificate directory. The requests also present its certificate.
+pub fn present(directory: &str) -> Result<()> {
+    let mut connector = SslConnector::builder(SslMethod::tls())?;
+    connector.set_ca_file(format!("{directory}/ca.pem"))?;
+    connector.set_certificate_chain_file(format!("{directory}/cert.pem"))?;
+    connector.set_private_key_file(format!("{directory}/key.pem"), openssl::ssl::SslFiletype::PEM)?;
+    TLS.set(Some(connector.build()));
+    Ok(())
+}
+
 /// Every request of this thread shows the credential from now on, as `Basic <base64>`; `None`: none does.
 pub fn authorize(authorization: Option<&str>) {
     AUTHORIZATION.set(authorization.map(str::to_owned));

@@ -297,6 +297,6 @@ impl Adopt {
             let stored = issuer::bootstrap(&masters, &keys, &[Change::SetAuthority(Arc::new(authority))]).await;
             stored.context("cannot store the authority, which needs release 0.6.0 or later on all masters")?;
         }
-        super::tokens::print_join_commands(&masters, manager_key.is_some()).await
+        super::tokens::print_join_commands(&masters, manager_key.is_some(), true).await
     }
 }

@@ -23,6 +23,7 @@ pub(crate) mod maintenance;
 pub(crate) mod man;
 pub(crate) mod master;
 pub(crate) mod members;
+pub(crate) mod migration;
 pub(crate) mod quota;
 pub(crate) mod roles;
 pub(crate) mod run;

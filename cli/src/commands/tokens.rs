@@ -180,11 +180,16 @@ async fn create(masters: &Operator, mut token: Token) -> Result<JoinToken> {
     ))
 }
 
-pub(super) async fn print_join_commands(masters: &Operator, has_kubernetes: bool) -> Result<()> {
+pub(super) async fn print_join_commands(
+    masters: &Operator,
+    has_kubernetes: bool,
+    masters_run_tasks: bool,
+) -> Result<()> {
     let flag = if has_kubernetes { " --kubernetes" } else { "" };
-    for (role, place) in [
-        (Role::Master, "each master's machine"),
-        (Role::Agent, "each machine that only runs tasks"),
+    let of_masters = if masters_run_tasks { "" } else { " --agent=false" };
+    for (role, place, own_flag) in [
+        (Role::Master, "each master's machine", of_masters),
+        (Role::Agent, "each machine that only runs tasks", ""),
     ] {
         let token = with_defaults(role);
         say("");
@@ -193,7 +198,7 @@ pub(super) async fn print_join_commands(masters: &Operator, has_kubernetes: bool
             token.lifetime / HOUR
         ));
         say(&format!(
-            "  mesoraft join{flag} {}",
+            "  mesoraft join{flag}{own_flag} {}",
             create(masters, token).await?.to_text()
         ));
     }

@@ -9,7 +9,7 @@ use clap::Command;
 use crate::identity::IdentityDir;
 
 /// The commands that read it. What a service does must not depend on a home directory.
-const COMMANDS: [&str; 21] = [
+const COMMANDS: [&str; 22] = [
     "agents",
     "api",
     "autopilot",
@@ -21,6 +21,7 @@ const COMMANDS: [&str; 21] = [
     "identities",
     "maintenance",
     "members",
+    "migration",
     "quota",
     "roles",
     "run",

@@ -132,6 +132,10 @@ pub(crate) fn with_remedy(peer: &PeerCertificate) -> String {
             "{}; run `mesoraft identities renew --tls_dir=DIR` on its host, then restart its program, which may not reload it",
             peer.message
         ),
+        false if peer.units.contains(&unit_of(&Role::Agent)) => format!(
+            "{}; if it is an Apache Mesos agent, run `mesoraft identities renew --tls_dir=DIR` on its host, then restart it",
+            peer.message
+        ),
         false => peer.message.clone(),
     }
 }
@@ -239,13 +243,13 @@ impl enrollment::Issuer for Issuer {
         }
     }
 
-    fn outdated_peers(&self, root: &str) -> Result<Vec<String>, String> {
+    fn outdated_peers(&self, root: &str, apache_agents: &BTreeSet<String>) -> Result<Vec<String>, String> {
         // These reload their certificates, and reconnect when the former authority is removed.
         let ignored = [Role::Master, Role::Agent, Role::Manager].map(|it| unit_of(&it));
         let ports = self.ports.iter().chain(&self.store);
         let mut peers = Vec::new();
         for port in ports.filter(|it| it.settings().purpose == tls::Purpose::Api) {
-            peers.extend(port.peers_outside(root, &ignored).map_err(message)?);
+            peers.extend(port.peers_outside(root, &ignored, apache_agents).map_err(message)?);
         }
         Ok(peers)
     }

@@ -1,4 +1,4 @@
-//! The file with the variables that make libmesos use a framework's identity.
+//! The file with the variables that make libmesos use the identity of a framework or an agent.
 
 use std::net::Ipv4Addr;
 use std::path::Path;
@@ -10,7 +10,7 @@ pub(super) const FILE: &str = "libprocess.env";
 
 /// For a shell, systemd's `EnvironmentFile` and Docker's `--env-file`. `None` for other roles. `directory` is absolute.
 pub(super) fn variables(bundle: &Bundle, directory: &Path) -> Option<String> {
-    if !matches!(bundle.identity.role, Role::Framework { .. }) {
+    if !matches!(bundle.identity.role, Role::Framework { .. } | Role::Agent) {
         return None;
     }
     let file = |name| quoted(&directory.join(name).to_string_lossy());
@@ -23,6 +23,10 @@ pub(super) fn variables(bundle: &Bundle, directory: &Path) -> Option<String> {
         ("SSL_VERIFY_IPADD", "true".to_owned()),
         ("SSL_HOSTNAME_VALIDATION_SCHEME", "openssl".to_owned()),
     ];
+    if bundle.identity.role == Role::Agent {
+        // Apache's agent would otherwise end the tasks of all executors that have no TLS.
+        variables.push(("SSL_SUPPORT_DOWNGRADE", "true".to_owned()));
+    }
     // libmesos would take the address of its host name, which is often a loopback one. Addresses from a token may be behind
     // NAT, so it may not be able to listen on them.
     let address: Option<Ipv4Addr> = bundle.identity.hosts.iter().find_map(|it| driver_address(it));

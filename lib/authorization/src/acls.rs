@@ -136,6 +136,15 @@ impl Acls {
         }
     }
 
+    /// The same rules, with this decision for what none of them matches.
+    #[must_use]
+    pub fn with_permissive(&self, permissive: bool) -> Acls {
+        Acls {
+            permissive,
+            ..self.clone()
+        }
+    }
+
     /// Eight hexadecimal digits by which masters notice that their rules differ. Must stay the same between releases.
     pub fn checksum(&self) -> String {
         format!("{:08x}", crc32fast::hash(self.to_string().as_bytes()))

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use crate::retention::is_obsolete;
-use crate::{Arrival, Authority, Cause, Denial, Directory, Identity, Record, Role, Token};
+use crate::{Arrival, Authority, Cause, Denial, Directory, Identity, Migration, Record, Role, Token};
 
 const IDENTITIES_MAX: usize = 200_000;
 const TOKENS_MAX: usize = 20_000;
@@ -58,6 +58,10 @@ pub enum Change {
     Concede(Record),
     /// Removes such records.
     Withdraw(Vec<Record>),
+    /// Does nothing if the cluster has had one. This and the next variant need cluster version 19.
+    BeginMigration(Arc<Migration>),
+    /// Does nothing unless one is in progress.
+    FinishMigration,
 }
 
 impl Change {
@@ -154,7 +158,16 @@ impl Directory {
             }
             Change::Concede(_) => return Err(invalid("this record cannot be stored directly")),
             Change::Withdraw(records) => records.iter().filter(|it| self.has_concession(it)).cloned().collect(),
+            Change::BeginMigration(_) if self.migration().is_some() => Vec::new(),
+            Change::BeginMigration(migration) => vec![Record::Migration(migration.clone())],
+            Change::FinishMigration => Vec::from_iter(self.finished_migration()),
         })
+    }
+
+    fn finished_migration(&self) -> Option<Record> {
+        let mut migration = Migration::clone(self.migration().filter(|it| !it.is_finished)?);
+        migration.is_finished = true;
+        Some(Record::Migration(Arc::new(migration)))
     }
 
     pub(crate) fn end(&self, ids: &[String], cause: Cause, now: u64) -> Vec<Record> {

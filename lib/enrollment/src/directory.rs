@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use imbl::{OrdMap, OrdSet};
 
-use crate::{Authority, Cause, Denial, Identity, Placement, Record, Role, Token};
+use crate::{Authority, Cause, Denial, Identity, Migration, Placement, Record, Role, Token};
 
 /// The replicated state. Cheap to clone.
 #[derive(Clone, Debug, Default)]
@@ -22,6 +22,7 @@ pub struct Directory {
     pub(crate) exemptions: OrdSet<String>,
     /// Principals by framework id.
     pub(crate) handovers: OrdMap<String, String>,
+    migration: Option<Arc<Migration>>,
     by_principal: OrdSet<(String, String)>,
     by_address: OrdSet<(Ipv4Addr, String)>,
     revocations: u128,
@@ -31,6 +32,11 @@ impl Directory {
     /// Errors: the cluster has none.
     pub fn authority(&self) -> Result<&Arc<Authority>, Denial> {
         self.authority.as_ref().ok_or(Denial::NoAuthority)
+    }
+
+    /// Finished or not; `None` if the cluster did not begin with one.
+    pub fn migration(&self) -> Option<&Arc<Migration>> {
+        self.migration.as_ref()
     }
 
     /// Live or not.
@@ -157,6 +163,7 @@ impl Directory {
             .chain(self.tokens().cloned().map(Record::Token))
             .chain(self.placements.values().cloned().map(Record::Placement))
             .chain(self.concessions())
+            .chain(self.migration.clone().map(Record::Migration))
     }
 
     /// Returns the record that it replaces.
@@ -164,6 +171,7 @@ impl Directory {
         let former = self.remove(&record);
         match record {
             Record::Authority(authority) => self.authority = Some(authority),
+            Record::Migration(migration) => self.migration = Some(migration),
             Record::Token(token) => drop(self.tokens.insert(token.digest.clone(), token)),
             Record::Exemption(principal) => drop(self.exemptions.insert(principal)),
             Record::Handover(framework_id, principal) => drop(self.handovers.insert(framework_id, principal)),
@@ -187,6 +195,7 @@ impl Directory {
     pub fn remove(&mut self, record: &Record) -> Option<Record> {
         match record {
             Record::Authority(_) => self.authority.take().map(Record::Authority),
+            Record::Migration(_) => self.migration.take().map(Record::Migration),
             Record::Token(token) => self.tokens.remove(&token.digest).map(Record::Token),
             Record::Exemption(principal) => self.exemptions.remove(principal).map(Record::Exemption),
             Record::Handover(id, _) => (self.handovers.remove(id)).map(|former| Record::Handover(id.clone(), former)),

@@ -94,6 +94,10 @@ pub enum Call {
     Leave(Claim, bool),
     /// An operator: `null`.
     Update(FrameworkUpdate),
+    /// An operator: [`MigrationProgress`](crate::MigrationProgress).
+    Migration,
+    /// An operator, with whether to ignore the obstacles: [`MigrationProgress`](crate::MigrationProgress).
+    FinishMigration(bool),
 }
 
 impl Call {
@@ -295,6 +299,11 @@ impl Bundle {
             ("masters", format!("{masters}\n")),
             ("ca.pem", self.trusted.api.clone()),
         ];
+        if *role == Role::Agent {
+            // The only format that the agent of Apache Mesos reads.
+            let credential = serde_json::json!({"principal": self.identity.principal, "secret": self.secret});
+            files.push(("credential.json", format!("{credential}\n")));
+        }
         let Some(Certificates { chains, .. }) = &self.certificates else {
             return files;
         };
@@ -372,8 +381,9 @@ pub trait Issuer: Send + Sync {
     /// Makes all ports reject the certificates with exactly these units, also after a restart.
     fn reject(&self, ids: BTreeSet<String>) -> Result<(), String>;
 
-    /// The connected peers whose certificates `root` has not issued, except those that renew them by themselves.
-    fn outdated_peers(&self, _root: &str) -> Result<Vec<String>, String> {
+    /// The connected peers whose certificates `root` has not issued, except those that renew them by themselves. The agents
+    /// at the `ip:port` addresses in `apache_agents` do not.
+    fn outdated_peers(&self, _root: &str, _apache_agents: &BTreeSet<String>) -> Result<Vec<String>, String> {
         Ok(Vec::new())
     }
 

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
-use crate::{DAY, Pems};
+use crate::{DAY, Migration, Pems};
 
 /// Frameworks often copy their certificates into key stores, by hand.
 const FRAMEWORK_LIFETIME: u64 = 730 * DAY;
@@ -26,6 +26,8 @@ pub enum Record {
     Exemption(String),
     /// A framework's id, and the principal that may take it over.
     Handover(String, String),
+    /// Since cluster version 19.
+    Migration(Arc<Migration>),
 }
 
 /// Decides the certificates and the permissions of an identity.

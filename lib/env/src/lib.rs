@@ -9,6 +9,7 @@
 
 pub mod address;
 mod blocking;
+mod leniency;
 mod name_cache;
 mod peek;
 mod real;
@@ -24,6 +25,7 @@ use futures_util::future::BoxFuture;
 use tokio::io::{AsyncRead, AsyncWrite};
 
 pub use blocking::{Blocking, block_in_place};
+pub use leniency::{Leniency, Weakness};
 pub use name_cache::NameCache;
 pub use peek::{Peek, PeekAndUpdate, Peeked};
 pub use real::{OsEntropy, SystemClock, TokioNetwork, is_out_of_descriptors, keep_alive};
@@ -77,6 +79,18 @@ pub trait Network: Send + Sync + Debug + 'static {
 
     /// The network below this one, if this one adds TLS to it.
     fn unencrypted(&self) -> Option<Arc<dyn Network>> {
+        None
+    }
+
+    /// This network, but it connects in plain text to a peer without TLS at an address from which it accepts plain text. Any
+    /// local process can be that peer, so it must not be used to reach a master. `None` from a network without TLS.
+    fn with_local_plain_text(&self) -> Option<Arc<dyn Network>> {
+        None
+    }
+
+    /// Serves peers without TLS or a trusted certificate while `is_enabled`. `None` from a network without TLS, or one that
+    /// requires client certificates.
+    fn lenient(&self, _is_enabled: Box<dyn Fn() -> bool + Send + Sync>) -> Option<Arc<dyn Leniency>> {
         None
     }
 

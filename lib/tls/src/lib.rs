@@ -10,6 +10,7 @@
 mod admission;
 mod context;
 mod inspection;
+mod lenient;
 mod listener;
 mod misconfigured;
 mod names;

@@ -24,6 +24,7 @@ use tokio_openssl::SslStream;
 use tracing::{debug, warn};
 
 use crate::admission::Admission;
+use crate::lenient::{Leniency, WeakPeer};
 use crate::peers::Peer;
 use crate::reload::Current;
 use crate::stream::{Connection, explain_handshake, refusal};
@@ -72,6 +73,7 @@ pub(crate) struct TlsListener {
     room: Room,
     /// Only on a master's HTTP port.
     admission: Option<Arc<Admission>>,
+    leniency: Option<Arc<Leniency>>,
     waiting_max: usize,
     handshakes: JoinSet<((Instant, SocketAddr), Opened)>,
     /// By their arrival. Dropping a sender ends its handshake.
@@ -88,12 +90,14 @@ impl TlsListener {
         current: Arc<Current>,
         accepted: Arc<AtomicU64>,
         threads: Arc<Threads>,
+        leniency: Option<Arc<Leniency>>,
     ) -> io::Result<Self> {
         let (settings, (open_files, _)) = (&current.settings, getrlimit(Resource::RLIMIT_NOFILE)?);
         let permits = settings.handshake_threads.filter(|_| settings.purpose == Purpose::Api);
         Ok(TlsListener {
             below,
             admission: permits.map(Admission::new),
+            leniency,
             waiting_max: usize::try_from(open_files / 4).map_or(WAITING_MAX, |it| it.min(WAITING_MAX)),
             room: match current.settings.purpose {
                 Purpose::Api => API_ROOM,
@@ -157,10 +161,12 @@ impl TlsListener {
         let (place, displaced) = oneshot::channel();
         self.under_way.insert(key, place);
         let (current, accepted, admission) = (self.current.clone(), self.accepted.clone(), self.admission.clone());
+        let is_needed = |it: &Arc<Leniency>| !current.settings.accepts_plain(peer.ip()) && it.is_enabled();
+        let leniency = self.leniency.clone().filter(is_needed);
         let opening = async move {
             (
                 key,
-                open(&current, &accepted, admission, stream, peer.ip(), displaced).await,
+                open(&current, &accepted, admission, leniency, stream, peer, displaced).await,
             )
         };
         self.handshakes.spawn_on(opening, &self.runtime);
@@ -191,22 +197,28 @@ async fn open(
     current: &Current,
     accepted: &AtomicU64,
     admission: Option<Arc<Admission>>,
+    leniency: Option<Arc<Leniency>>,
     mut stream: BoxStream,
-    peer: IpAddr,
+    address: SocketAddr,
     mut displaced: oneshot::Receiver<()>,
 ) -> Opened {
     let mut deadline = Instant::now() + HANDSHAKE_TIMEOUT;
-    let accepts_plain = current.settings.accepts_plain(peer);
+    let peer = address.ip();
+    let accepts_plain = current.settings.accepts_plain(peer) || leniency.is_some();
+    let plain = |stream: BoxStream| match &leniency {
+        Some(leniency) => leniency.track(WeakPeer::Client(address), stream),
+        None => stream,
+    };
     let first = tokio::select! {
         biased;
         first = stream.read_u8() => first,
         // A TLS client speaks at once. A plain agent may connect long before it has something to say.
-        _ = timeout_at(deadline, &mut displaced) => return Ok(accepts_plain.then_some(stream)),
+        _ = timeout_at(deadline, &mut displaced) => return Ok(accepts_plain.then(|| plain(stream))),
     };
     let Ok(first) = first else { return Ok(None) };
     let mut stream = Connection::new(first, stream);
     if first != TLS_HANDSHAKE && accepts_plain {
-        return Ok(Some(Box::new(stream)));
+        return Ok(Some(plain(Box::new(stream))));
     }
     let evicted = || refusal("too many handshakes are in progress, and this was the oldest");
     let mut permit = None;

@@ -12,12 +12,13 @@ use futures_util::future::{BoxFuture, join_all};
 use openssl::x509::X509;
 use openssl::x509::verify::X509CheckFlags;
 use recurring::RecurringBy;
-use seams::{BoxStream, Listener, Network, SpareGuard, TlsStatistics};
+use seams::{BoxStream, Listener, Network, SpareGuard, TlsStatistics, Weakness};
 use tokio::time::{sleep, timeout};
 use tokio_openssl::SslStream;
 use tokio_util::task::AbortOnDropHandle;
 
 use crate::Purpose;
+use crate::lenient::{Leniency, WeakPeer};
 use crate::listener::TlsListener;
 use crate::peer_names::{PeerNames, is_host_name};
 use crate::peers::{Peer, PeerCertificate};
@@ -30,6 +31,16 @@ use crate::{CertificateStatus, Error, NameCheck, Settings, names};
 /// How often, and of how many servers at once, an expiring certificate is fetched again.
 const RECHECK_INTERVAL: Duration = Duration::from_secs(5);
 const RECHECKS_MAX: usize = 64;
+/// A server without TLS may wait for the end of what it takes for a request. Half of the time that a link has to connect.
+const FALLBACK_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Which peers without TLS a view of the network serves, beyond its settings.
+#[derive(Debug)]
+pub(crate) enum Fallback {
+    None,
+    Local,
+    Lenient(Arc<Leniency>),
+}
 
 /// Adds TLS to another network. Changed certificates and authorities count for new connections within seconds.
 /// Connections whose authority was removed fail.
@@ -44,6 +55,7 @@ pub struct TlsNetwork {
     accepted: Arc<AtomicU64>,
     /// Peers that speak TLS and were spoken to in plain text all the same.
     downgraded: Mutex<RecurringBy<String>>,
+    fallback: Fallback,
 }
 
 impl TlsNetwork {
@@ -65,7 +77,58 @@ impl TlsNetwork {
             connector,
             accepted: Arc::default(),
             downgraded: Mutex::default(),
+            fallback: Fallback::None,
         })
+    }
+
+    /// Shares the certificates, the peers and the spare connections.
+    pub(crate) fn view(&self, fallback: Fallback) -> TlsNetwork {
+        TlsNetwork {
+            current: self.current.clone(),
+            connector: self.connector.clone(),
+            spares: self.spares.clone(),
+            accepted: self.accepted.clone(),
+            downgraded: Mutex::default(),
+            fallback,
+        }
+    }
+
+    /// `None` if the peer does not speak TLS.
+    async fn try_tls(&self, address: &str) -> io::Result<Option<BoxStream>> {
+        let stream = self.connector.below.connect(address).await?;
+        match timeout(FALLBACK_TIMEOUT, self.connector.handshake(stream, address)).await {
+            Ok(Err(error)) if error.kind() == ErrorKind::InvalidData => Err(error),
+            Ok(Ok(stream)) => Ok(Some(stream)),
+            Ok(Err(_)) | Err(_) => Ok(None),
+        }
+    }
+
+    fn leniency(&self) -> Option<&Arc<Leniency>> {
+        match &self.fallback {
+            Fallback::Lenient(leniency) => Some(leniency),
+            Fallback::None | Fallback::Local => None,
+        }
+    }
+
+    async fn connect_leniently(&self, leniency: &Leniency, address: &str) -> io::Result<BoxStream> {
+        let below = || self.connector.below.connect(address);
+        let unverified = match self.try_tls(address).await {
+            Ok(Some(stream)) => return Ok(stream),
+            Ok(None) => None,
+            Err(error) if error.kind() != ErrorKind::InvalidData => return Err(error),
+            // A peer that rejects this process's certificate may still accept plain text.
+            Err(_) => self.connector.handshake_unverified(below().await?).await.ok(),
+        };
+        let (weakness, stream) = match unverified {
+            Some(stream) => (Weakness::Unverified, stream),
+            None => (Weakness::Plain, below().await?),
+        };
+        Ok(leniency.track(WeakPeer::Server(address.to_owned(), weakness), stream))
+    }
+
+    fn is_local(&self, address: &str) -> bool {
+        let (settings, peer) = (self.settings(), address.parse::<SocketAddr>());
+        !settings.support_downgrade && peer.is_ok_and(|it| settings.accepts_plain(it.ip()))
     }
 
     /// What it was made with.
@@ -96,9 +159,17 @@ impl TlsNetwork {
     }
 
     /// The peers with an open connection that would end if only `root`, a certificate in PEM, were trusted. Those with one of
-    /// the organizational units in `ignored` are left out.
-    pub fn peers_outside(&self, root: &str, ignored: &[String]) -> Result<Vec<String>, Error> {
-        Ok(self.current.peers.outside(&X509::from_pem(root.as_bytes())?, ignored))
+    /// the organizational units in `ignored` are left out, except the servers at the addresses in `servers`.
+    pub fn peers_outside(
+        &self,
+        root: &str,
+        ignored: &[String],
+        servers: &BTreeSet<String>,
+    ) -> Result<Vec<String>, Error> {
+        Ok(self
+            .current
+            .peers
+            .outside(&X509::from_pem(root.as_bytes())?, ignored, servers))
     }
 
     /// When the trusted authorities or the issuer of the own certificate last changed, in microseconds since the Unix epoch.
@@ -133,6 +204,7 @@ impl Network for TlsNetwork {
                 self.current.clone(),
                 self.accepted.clone(),
                 self.connector.threads.clone(),
+                self.leniency().cloned(),
             )?;
             // Only masters report on their peers, and a fleet must not keep dialling them.
             if self.current.is_advertised() {
@@ -147,6 +219,15 @@ impl Network for TlsNetwork {
             if let Some(spare) = self.spares.take(address) {
                 return Ok(spare);
             }
+            if let Some(leniency) = self.leniency().filter(|it| it.is_enabled()) {
+                return Box::pin(self.connect_leniently(leniency, address)).await;
+            }
+            if matches!(self.fallback, Fallback::Local) && self.is_local(address) {
+                return match self.try_tls(address).await? {
+                    Some(stream) => Ok(stream),
+                    None => self.connector.below.connect(address).await,
+                };
+            }
             let stream = self.connector.below.connect(address).await?;
             match self.connector.handshake(stream, address).await {
                 Err(error) if self.settings().support_downgrade => {
@@ -160,6 +241,15 @@ impl Network for TlsNetwork {
 
     fn unencrypted(&self) -> Option<Arc<dyn Network>> {
         Some(self.connector.below.clone())
+    }
+
+    fn with_local_plain_text(&self) -> Option<Arc<dyn Network>> {
+        Some(Arc::new(self.view(Fallback::Local)))
+    }
+
+    fn lenient(&self, is_enabled: Box<dyn Fn() -> bool + Send + Sync>) -> Option<Arc<dyn seams::Leniency>> {
+        let leniency = Arc::new(Leniency::new(self.view(Fallback::None), is_enabled));
+        (!self.settings().require_client_cert).then_some(leniency)
     }
 
     fn endpoints<'a>(&'a self, address: &'a str) -> BoxFuture<'a, Vec<String>> {
@@ -241,6 +331,15 @@ impl Connector {
         };
         let (this, address) = (self.clone(), address.to_owned());
         AbortOnDropHandle::new(threads.spawn(async move { this.handshake_here(stream, &address).await })).await?
+    }
+
+    /// The peer is not recorded: its certificate says nothing about this cluster.
+    async fn handshake_unverified(&self, stream: BoxStream) -> io::Result<BoxStream> {
+        let mut stream = SslStream::new(self.current.session(false)?, stream)?;
+        let connected = Pin::new(&mut stream).connect().await;
+        connected.map_err(|error| explain_handshake(&error, stream.ssl()))?;
+        self.initiated.fetch_add(1, Ordering::Relaxed);
+        Ok(Box::new(stream))
     }
 
     async fn handshake_here(&self, stream: BoxStream, address: &str) -> io::Result<BoxStream> {

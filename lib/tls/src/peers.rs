@@ -177,12 +177,15 @@ impl Peers {
     }
 
     /// See [`TlsNetwork::peers_outside`](crate::TlsNetwork::peers_outside).
-    pub(crate) fn outside(&self, root: &X509, ignored: &[String]) -> Vec<String> {
+    pub(crate) fn outside(&self, root: &X509, ignored: &[String], servers: &BTreeSet<String>) -> Vec<String> {
+        let is_ignored = |peer: &Peer, entry: &Entry| {
+            units_of(&entry.chain[0]).any(|unit| ignored.contains(&unit))
+                && !matches!(peer, Peer::Server(address) if servers.contains(address))
+        };
         let is_outside = |entry: &Entry| {
             entry.is_verified
                 && entry.is_connected()
                 && !entry.lease.is_cancelled()
-                && !units_of(&entry.chain[0]).any(|unit| ignored.contains(&unit))
                 && root.issued(&entry.chain[0]) != X509VerifyResult::OK
         };
         let describe = |peer: &Peer, name: &str| match peer {
@@ -190,7 +193,7 @@ impl Peers {
             Peer::Client(ip) => format!("{name} at {ip}"),
         };
         entries(&mut self.table())
-            .filter(|(_, entry)| is_outside(entry))
+            .filter(|(peer, entry)| !is_ignored(peer, entry) && is_outside(entry))
             .map(|(peer, entry)| describe(peer, &entry.name))
             .collect()
     }

@@ -39,6 +39,7 @@ pub const FEATURES: &[Feature] = &[
     ENROLLMENT,
     MACHINE_IDENTITIES,
     FRAMEWORK_IDENTITIES,
+    MIGRATIONS,
 ];
 
 /// A new cluster begins with a snapshot of a former one: the command `RestoreState`, and the record that says so.
@@ -148,6 +149,12 @@ pub const MACHINE_IDENTITIES: Feature = Feature {
 pub const FRAMEWORK_IDENTITIES: Feature = Feature {
     since: 18,
     name: "changes of a framework's identity",
+};
+
+/// The changes `BeginMigration` and `FinishMigration` of `UpdateEnrollment`, and their record.
+pub const MIGRATIONS: Feature = Feature {
+    since: 19,
+    name: "migrations from Apache Mesos",
 };
 
 /// The version up to which this program can do everything.

@@ -30,6 +30,7 @@ use crate::replication::event_log::{EVENT_BYTES_MAX, EventLog};
 use crate::security::access::Access;
 use crate::security::authentication::Authentication;
 use crate::security::identities::upkeep;
+use crate::security::migration;
 use crate::zookeeper::detection::{Detection, Port};
 
 use crate::config::whitelist::Whitelist;
@@ -161,7 +162,8 @@ impl Master {
         let backups = config.backups.clone().map(|it| Backups::new(it, &seams)).transpose()?;
         let published = Arc::new(ArcSwap::from_pointee(Published::default()));
         let authentication = Authentication::start(&config, published.clone(), &seams)?;
-        let (server, starting) = open_port(&config, &seams).await?;
+        let migration_usage = migration::usage::Usage::new(&seams, authentication.clone(), config.has_identity);
+        let (server, starting) = open_port(&config, &migration_usage.seams).await?;
         let pid = advertised(&config, server.local_addr());
         let hostname = config.hostname.clone().unwrap_or_else(|| pid.address.ip().to_string());
         let detection_port = open_detection(&config, seams.clone()).await?;
@@ -196,8 +198,12 @@ impl Master {
         let (completions_sender, completions) = mpsc::unbounded_channel();
         let (mailbox_sender, mailbox) = Mailbox::new(MAILBOX);
         let context = Arc::new(Context {
-            links: Links::new(seams.clone(), pid.address, exited_sender),
-            service: service::Service::new(&seams, pid.address, detection_port.as_ref().map(Port::number)),
+            links: Links::new(migration_usage.seams.clone(), pid.address, exited_sender),
+            service: service::Service::new(
+                &migration_usage.seams,
+                pid.address,
+                detection_port.as_ref().map(Port::number),
+            ),
             log,
             authentication,
             pid,
@@ -224,6 +230,7 @@ impl Master {
             logging_level: Arc::default(),
             health: Monitor::new(config.certificates.clone().unwrap_or_else(|| Arc::new(Vec::new))),
             weak_peers: ArcSwap::default(),
+            migration_usage,
             rejected_subscriptions: Default::default(),
             outage_warning: Default::default(),
             impaired_agents: ArcSwap::default(),
@@ -417,6 +424,9 @@ fn background_tasks(context: &Arc<Context>) -> JoinSet<()> {
     if context.config.issuer.is_some() {
         tasks.spawn(upkeep::enforce_revocations(context.clone()));
         tasks.spawn(upkeep::maintain(context.clone()));
+    }
+    if context.config.has_identity {
+        tasks.spawn(migration::follow(context.clone()));
     }
     if let Some(file) = context.config.whitelist.clone() {
         tasks.spawn(Whitelist::follow(context.clone(), file));

@@ -1,6 +1,6 @@
 //! The unmodified agent of Apache Mesos 1.11.0. `tests/apache/` says how it is started, and what it cannot do.
 
-use anyhow::{Result, ensure};
+use anyhow::{Context, Result, ensure};
 use cluster_tests::cluster::{Builder, Cluster, PATIENCE};
 use cluster_tests::framework::{Framework, client, scripts};
 use cluster_tests::journal::wait_for_starts;
@@ -136,6 +136,52 @@ fn a_leader_hands_over_if_its_large_packets_do_not_reach_them() -> Result<()> {
             .log_text()
             .contains("cannot exchange messages with most agents")
     );
+    cluster.passed()
+}
+
+/// The last two steps of "Apache Mesos agents and drivers" in `docs/security.md`.
+#[test]
+#[ignore = "needs root, Python, and Apache's libmesos with OpenSSL 1.0.2"]
+fn with_tls_it_and_the_driver_require_and_present_client_certificates() -> Result<()> {
+    let builder = Cluster::builder().masters(1).agents(1).tls().detection();
+    let mut cluster = builder.master_flag("--ssl_require_client_cert=true").lay_out()?;
+    let (own, folder) = (
+        cluster.pki().context("no TLS")?.path("agent"),
+        cluster.folder().join("driver"),
+    );
+    let info = json!({"name": "strict", "user": "root"}).to_string();
+    let arguments = vec![cluster.directory(), folder.display().to_string(), info];
+    let program = concat!(env!("CARGO_MANIFEST_DIR"), "/apache/driver.py");
+    let library = client("MESORAFT_LIBMESOS", "apache/libmesos.so")?.display().to_string();
+    let mut driver = Node::new("driver", program, arguments, folder.with_extension("log"))
+        .env("MESORAFT_LIBMESOS", library)
+        .env("LIBPROCESS_IP", "127.0.0.1");
+    make_apache(&mut cluster.agents[0])?;
+    cluster.agents[0].remove_flag("tls_dir");
+    for node in [&mut cluster.agents[0], &mut driver] {
+        for name in [
+            "SSL_ENABLED",
+            "SSL_REQUIRE_CLIENT_CERT",
+            "SSL_VERIFY_IPADD",
+            "REQUIRE_PEER_ADDRESS_IP_MATCH",
+        ] {
+            node.set_env(&format!("LIBPROCESS_{name}"), "true");
+        }
+        for (name, file) in [("CERT", "cert.pem"), ("KEY", "key.pem"), ("CA", "ca.pem")] {
+            node.set_env(&format!("LIBPROCESS_SSL_{name}_FILE"), &format!("{own}/{file}"));
+        }
+    }
+    http::present(&own)?;
+    cluster.start()?;
+    std::fs::create_dir(&folder)?;
+    let task = json!({"executor": {"executor_id": {"value": "brief"}, "command": {"value": "exit 3"}}});
+    std::fs::write(folder.join("brief.task"), task.to_string())?;
+    driver.start()?;
+    wait_until("the driver hears of its task from the agent", PATIENCE, || {
+        Ok(driver
+            .log_text()
+            .contains("update brief TASK_FAILED Executor terminated"))
+    })?;
     cluster.passed()
 }
 

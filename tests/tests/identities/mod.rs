@@ -2,6 +2,7 @@
 
 mod addresses;
 mod apache_driver;
+mod apache_migration;
 mod clock;
 mod defaults;
 mod frameworks;
@@ -9,6 +10,7 @@ mod interrupted_restore;
 mod joining;
 mod leaving;
 mod lifetime;
+mod migration;
 mod relay;
 mod second_day;
 mod separation;

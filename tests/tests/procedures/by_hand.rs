@@ -18,7 +18,7 @@ fn as_master(command: &str, number: usize) -> Result<String> {
 }
 
 /// Starts master 1 with this command, and the other two with their own `--node_id` and `--ip`.
-pub(crate) fn start_masters(site: &mut Site, command: &str) -> Result<()> {
+fn start_masters(site: &mut Site, command: &str) -> Result<()> {
     site.run(&section(PAGE, "Commands")?.block(0)?)?;
     for (number, host) in (1..).zip(MASTERS) {
         site.start(host, &as_master(command, number)?)?;
@@ -39,7 +39,7 @@ pub(crate) fn start_agents(site: &mut Site, masters: &str) -> Result<()> {
 }
 
 /// Restarts one master at a time without these flags.
-pub(crate) fn remove_flags(site: &mut Site, flags: &str) -> Result<()> {
+fn remove_flags(site: &mut Site, flags: &str) -> Result<()> {
     for host in leader_last(site)? {
         site.reconfigure(host, &edit(&site.command(host)?, flags, "")?)?;
         site.wait_until_healthy()?;

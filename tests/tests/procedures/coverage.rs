@@ -72,6 +72,7 @@ const BLOCKS: &[(&str, &str, usize, Coverage)] = &[
     ("masters.md", "Logs", 1, Run(Test::MasterRestarts)),
     ("migrating-from-mesos.md", "Prepare", 1, Run(Test::Migration)),
     ("migrating-from-mesos.md", "Migrate", 5, Run(Test::Migration)),
+    ("migrating-from-mesos.md", "Secure the fleet", 2, Run(Test::Migration)),
     ("monitoring.md", "Alerts", 1, Run(Test::Readers)),
     ("relay.md", "Set it up", 1, Run(Test::ZooKeeper)),
     ("resources.md", "Quotas and weights", 1, Run(Test::Resources)),

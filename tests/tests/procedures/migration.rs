@@ -1,13 +1,14 @@
-//! migrating-from-mesos.md, whose new masters are configured by hand.
+//! migrating-from-mesos.md, for a fleet without TLS and credentials.
 //!
-//! Stand-ins: a mesoraft master and agents for those of Apache Mesos. `cluster::import` replays the real ones.
+//! Stand-ins: a mesoraft master and agents for those of Apache Mesos. `identities::apache_migration` runs the real ones.
 
 use anyhow::{Result, ensure};
 
 use crate::procedures::by_hand;
 use crate::procedures::coverage::Test;
+use crate::procedures::installed::token_in;
 use crate::procedures::page::{edit, section};
-use crate::procedures::site::{self, AGENTS, Kept, MASTERS, Site};
+use crate::procedures::site::{self, AGENTS, Kept, MASTER_LIST, MASTERS, Site};
 
 const PAGE: &str = "migrating-from-mesos.md";
 const OLD: &str = "10.0.9.1:5050";
@@ -16,7 +17,7 @@ const OLD_MASTER: &str =
 
 #[test]
 #[ignore = "needs root, ip, curl and jq"]
-fn a_fleet_is_migrated_rolled_back_and_migrated_for_good() -> Result<()> {
+fn a_fleet_is_migrated_rolled_back_migrated_again_and_secured() -> Result<()> {
     site::run(Test::Migration, |site| {
         site.start("OLD", OLD_MASTER)?;
         by_hand::start_agents(site, OLD)?;
@@ -25,7 +26,9 @@ fn a_fleet_is_migrated_rolled_back_and_migrated_for_good() -> Result<()> {
         site.expect_failure(&prepare.block(0)?, "a framework does not checkpoint")?;
 
         let detection = migrate(site)?;
-        MASTERS.into_iter().try_for_each(|host| site.stop(host))?;
+        for host in MASTERS {
+            site.run_on(host, &section(PAGE, "Roll back")?.inline("mesoraft leave")?)?;
+        }
         site.start_again("OLD")?;
         for host in AGENTS {
             site.reconfigure(
@@ -37,32 +40,30 @@ fn a_fleet_is_migrated_rolled_back_and_migrated_for_good() -> Result<()> {
         site.restart_frameworks(OLD);
         site.relaunch(&AGENTS, Kept::Checkpointed)?;
 
-        for host in MASTERS {
-            site.run_on(host, "rm -r /var/lib/mesoraft")?;
-        }
         migrate(site)?;
-        let flags = "--initial_state=state.json --agent_reregister_timeout=6hrs";
-        by_hand::remove_flags(site, flags)?;
-        site.expect("mesoraft weights list", "web")?;
-        site.relaunch(&AGENTS, Kept::All)
+        site.expect_on("m1", "mesoraft weights list", "web")?;
+        secure(site)
     })
 }
 
 /// Steps 1 to 7. Returns the agents' new `--master` flag.
 fn migrate(site: &mut Site) -> Result<String> {
     let page = section(PAGE, "Migrate")?;
-    let new = page.inline("m1:5050")?;
-    let at_new = |command: String| edit(&command, "NEW", &new);
-    site.run(&page.block(0)?)?;
-    site.expect(&page.block(1)?, "2 agents")?;
+    site.run_on("m1", &page.block(0)?)?;
+    site.expect_on("m1", &page.block(1)?, "2 agents")?;
 
-    by_hand::start_masters(
-        site,
-        &edit(&page.block(2)?, "…", "--ip=10.0.0.1 --work_dir=/var/lib/mesoraft")?,
+    let [init, join] = page.commands(2)?;
+    let printed = site.expect_on("m1", &init, "mesoraft join --agent=false")?;
+    for host in &MASTERS[1..] {
+        site.run_on(host, &edit(&join, "TOKEN", token_in(&printed)?)?)?;
+    }
+    site.wait_on(
+        "m1",
+        &page.inline("mesoraft status")?,
+        "is not connected to these masters",
     )?;
-    let (status, compare) = (at_new(page.inline("mesoraft status")?)?, at_new(page.block(3)?)?);
-    site.run(&status)?;
-    let differences = site.expect_failure(&compare, "web-7")?;
+    let compare = page.block(3)?;
+    let differences = site.expect_on("m1", &format!("! ({compare})"), "web-7")?;
     ensure!(differences.lines().count() == 1 + AGENTS.len(), "{differences}");
 
     site.stop("OLD")?;
@@ -74,19 +75,67 @@ fn migrate(site: &mut Site) -> Result<String> {
             host,
             &edit(&site.command(host)?, &format!("--master={OLD}"), &detection)?,
         )?;
-        site.wait_for(
-            &at_new(page.inline("mesoraft tasks list")?)?,
-            &format!("checkpointing.{host}"),
-        )?;
+        let tasks = page.inline("mesoraft tasks list")?;
+        site.wait_on("m1", &tasks, &format!("checkpointing.{host}"))?;
     }
-    site.wait_for(&compare, &page.inline("no differences")?)?;
+    site.wait_on("m1", &compare, &page.inline("no differences")?)?;
 
-    site.restart_frameworks(site::MASTER_LIST);
+    site.restart_frameworks(MASTER_LIST);
     site.expect_tasks(&AGENTS, Kept::Checkpointed)?;
     // As the dry run warns, restarting the agents has ended the tasks of the framework without checkpointing.
-    let ended = site.run(&page.block(4)?)?;
+    let ended = site.run_on("m1", &page.block(4)?)?;
     let are_expected = ended.lines().all(|task| task.starts_with("defaults."));
     ensure!(are_expected && ended.lines().count() == AGENTS.len(), "{ended}");
     site.relaunch(&AGENTS, Kept::Checkpointed)?;
     Ok(detection)
+}
+
+/// Steps 9 to 12.
+fn secure(site: &mut Site) -> Result<()> {
+    let page = section(PAGE, "Secure the fleet")?;
+    let ([create, join], finish) = (page.commands(0)?, page.block(1)?);
+    let refusal = format!("! {finish}");
+    let anonymous = "curl -sL -o /dev/null -w '%{http_code}' 10.0.0.2:5050/state";
+    site.expect(anonymous, "200")?;
+    site.wait_on("m1", "mesoraft status", "a client at 10.0.8.1 uses plain text")?;
+
+    let (credential, variables) = (
+        page.inline("--credential")?,
+        page.inline("/etc/mesos/identity/libprocess")?,
+    );
+    for host in AGENTS {
+        let named = format!("the agent \"{host}\" at {}:5051 uses plain text", site::address(host));
+        site.expect_on("m1", &refusal, &named)?;
+        site.run_on(host, &site.with_token("m1", &create, &join)?)?;
+        site.reconfigure(
+            host,
+            &format!("env $(cat {variables}) {} {credential}", site.command(host)?),
+        )?;
+    }
+    site.relaunch(&AGENTS, Kept::Checkpointed)?;
+    let left = site.expect_on("m1", &refusal, "does not authenticate")?;
+    ensure!(
+        left.matches("the framework").count() == 2 && !left.contains("the agent \""),
+        "{left}"
+    );
+
+    // Without a failover timeout, a framework does not outlast its restart.
+    site.defaults.restart("");
+    let framework = &site.checkpointing;
+    framework.launch("before", "web-7")?;
+    framework.expect_running("before")?;
+    site.run_on(
+        "m1",
+        "mesoraft tokens create framework checkpointing --roles=web --users=root --dir=identity",
+    )?;
+    framework.authenticate(&site.path("identity"))?;
+    framework.restart(MASTER_LIST);
+    site.wait_on("m1", &format!("{finish} {}", page.inline("--dry_run")?), "")?;
+    site.expect(anonymous, "200")?;
+    site.expect_on("m1", &finish, "a client at 10.0.8.1")?;
+    site.wait_for(anonymous, "426")?;
+    framework.launch("after", "web-8")?;
+    framework.expect_running("after")?;
+    framework.expect_running("before")?;
+    framework.kill("before")
 }

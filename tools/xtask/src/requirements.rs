@@ -33,7 +33,11 @@ const PACKAGES: &[(&[Need], Tests)] = &[
 const PROGRAMS: &[(&str, Install, Tests)] = &[
     ("MESORAFT_PYTHON", clients::install_python, &[""]),
     ("MESORAFT_LIBMESOS", apache::install, &["cluster::apache_"]),
-    ("MESORAFT_LIBMESOS", apache::install_with_tls, &["identities::apache_"]),
+    (
+        "MESORAFT_LIBMESOS",
+        apache::install_with_tls,
+        &["cluster::apache_agent::with_tls_", "identities::apache_"],
+    ),
     (
         PREVIOUS.variable,
         || PREVIOUS.binary(),

@@ -15,12 +15,21 @@ use std::process::ExitCode;
 use anyhow::{Context, bail};
 use client::{Encoding, MasterList, Operator};
 use master_server::InitialState;
-use proto::v1::FrameworkInfo;
 use proto::v1::master::{Call, Response, call};
+use proto::v1::{Flag, FrameworkInfo};
 
 use self::inventory::{Difference, Inventory};
 use crate::credential::CredentialFlag;
 use crate::output::{Form, complain, say, say_json};
+
+/// What masters can require of their clients.
+pub(super) const AUTHENTICATION_FLAGS: [&str; 5] = [
+    "authenticate_agents",
+    "authenticate_frameworks",
+    "authenticate_http_frameworks",
+    "authenticate_http_readonly",
+    "authenticate_http_readwrite",
+];
 
 /// Flags of `import`.
 #[derive(Debug, clap::Args)]
@@ -34,7 +43,7 @@ pub(crate) struct Args {
     #[command(flatten)]
     credential: CredentialFlag,
 
-    /// Write the state to this file, for `mesoraft master --initial_state`
+    /// Write the state to this file, for `mesoraft init --import` or `mesoraft master --initial_state`
     #[arg(long = "to", value_name = "FILE")]
     to: Option<PathBuf>,
 
@@ -155,18 +164,42 @@ async fn ask_with_offer_rules(operator: &Operator) -> anyhow::Result<Response> {
     let optional = async |kind| {
         ask_for(operator, kind).await.unwrap_or_else(|error| {
             complain(&format!(
-                "warning: the comparison of offers will be incomplete: {error:#}"
+                "warning: `init --import` needs the flags, and the comparison of offers will be incomplete: {error:#}"
             ));
             Response::default()
         })
     };
     state.get_flags = optional(call::Type::GetFlags).await.get_flags;
     state.get_frameworks = optional(call::Type::GetFrameworks).await.get_frameworks;
-    offers::strip(&mut state);
+    offers::strip_frameworks(&mut state);
+    if let Some(answer) = &mut state.get_flags {
+        answer.flags = std::mem::take(&mut answer.flags)
+            .into_iter()
+            .filter_map(kept_flag)
+            .collect();
+    }
     Ok(state)
 }
 
-fn flags_of(state: &Response) -> BTreeMap<String, String> {
+/// What `--compare` and `init --import` need of a flag. The state file holds no secret.
+fn kept_flag(flag: Flag) -> Option<Flag> {
+    let name = match flag.name.as_str() {
+        // Masters report these under the name that they were started with.
+        "authenticate_slaves" => "authenticate_agents",
+        "authenticate" => "authenticate_frameworks",
+        "authenticate_http" => "authenticate_http_readwrite",
+        name => name,
+    };
+    let value = match name {
+        "acls" | "credentials" if !flag.value().is_empty() => None,
+        _ if name == "cluster" || AUTHENTICATION_FLAGS.contains(&name) || offers::FLAGS.contains(&name) => flag.value,
+        _ => return None,
+    };
+    let name = name.to_owned();
+    Some(Flag { name, value })
+}
+
+pub(super) fn flags_of(state: &Response) -> BTreeMap<String, String> {
     let flags = state.get_flags.iter().flat_map(|answer| &answer.flags);
     flags.map(|flag| (flag.name.clone(), flag.value().to_owned())).collect()
 }
@@ -195,7 +228,7 @@ async fn ask(operator: &Operator) -> anyhow::Result<Response> {
 }
 
 /// `None`: there is no such file.
-fn read_file(file: &Path) -> anyhow::Result<Option<Response>> {
+pub(super) fn read_file(file: &Path) -> anyhow::Result<Option<Response>> {
     let text = match user_file::read(file, user_file::Kind::Import) {
         Ok(text) => text,
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(None),

@@ -17,7 +17,7 @@ use proto::v1::master::response::get_frameworks::Framework;
 use super::inventory::Difference;
 use super::{flags_of, framework_name, local_region};
 
-const FLAGS: [&str; 4] = [
+pub(super) const FLAGS: [&str; 4] = [
     "filter_gpu_resources",
     "min_allocatable_resources",
     "require_agent_domain",
@@ -25,10 +25,7 @@ const FLAGS: [&str; 4] = [
 ];
 
 /// Drops what does not bear on offers: the state file holds no secret.
-pub(super) fn strip(state: &mut Response) {
-    if let Some(answer) = &mut state.get_flags {
-        answer.flags.retain(|flag| FLAGS.contains(&flag.name.as_str()));
-    }
+pub(super) fn strip_frameworks(state: &mut Response) {
     let Some(answer) = state.get_frameworks.take() else {
         return;
     };

@@ -14,10 +14,11 @@ use enrollment::{Admission, Authority, Bundle, Change, Identity, JoinToken, Role
 use tokio::time::Instant;
 
 use super::converge::{Command, converge};
+use super::fleet::{Fleet, FleetFlags};
 use super::machine::{Machine, cluster_of};
 use super::plan::{self, Flags, Source};
 use super::service::Service;
-use crate::commands::tokens;
+use crate::commands::{import, tokens};
 use crate::identity::issuer::{self, AuthorityFlags};
 use crate::identity::joining::{Contacts, Session};
 use crate::identity::renewal::BRIEF_TIMEOUT;
@@ -27,9 +28,11 @@ use crate::private;
 /// The roles have built-in permissions.
 const ACLS: &str = "{\n  \"permissive\": false\n}\n";
 /// In the work directory, to which the service is confined.
-const BACKUP_COPY: &str = "restore.snapshot";
+const INITIAL_STATE: &str = "restore.snapshot";
 /// Among the files of the master's identity: names the backup that it has begun with.
 const RESTORED_FROM: &str = "restored-from";
+/// The same for `--import`.
+const IMPORTED_FROM: &str = "imported-from";
 const CALL_TIMEOUT: Duration = Duration::from_secs(10);
 
 #[derive(Debug, clap::Args)]
@@ -45,12 +48,14 @@ pub(crate) struct Args {
     #[arg(long = "secrets_key", value_name = "FILE")]
     secrets_key: Option<PathBuf>,
     #[command(flatten)]
+    fleet: FleetFlags,
+    #[command(flatten)]
     authority: AuthorityFlags,
     #[command(flatten)]
     machine: Machine,
 }
 
-fn cluster_name(text: &str) -> Result<String, &'static str> {
+pub(super) fn cluster_name(text: &str) -> Result<String, &'static str> {
     let is_valid =
         !text.is_empty() && text == text.trim() && !text.contains(|it: char| it.is_control() || "\"'\\".contains(it));
     is_valid
@@ -106,9 +111,15 @@ impl Beginning {
 struct Init<'a> {
     args: &'a Args,
     backup: Option<Beginning>,
+    fleet: Option<Fleet>,
 }
 
-pub(crate) fn main(args: Args) -> Result<ExitCode> {
+pub(crate) fn main(mut args: Args) -> Result<ExitCode> {
+    let fleet = args.fleet.read()?;
+    if fleet.is_some() && !args.machine.identity(&Role::Agent).has_identity() {
+        // During the migration, anybody may be able to launch a task, which could read the master's keys.
+        args.machine.agent.get_or_insert(false);
+    }
     args.authority.check()?;
     args.secrets_key.as_deref().map(issuer::read_keys).transpose()?;
     let read = |(file, key): (&PathBuf, &PathBuf)| {
@@ -120,7 +131,15 @@ pub(crate) fn main(args: Args) -> Result<ExitCode> {
         .zip(args.secrets_key.as_ref())
         .map(read)
         .transpose()?;
-    crate::commands::run_command(Init { args: &args, backup }.run()).map(|()| ExitCode::SUCCESS)
+    crate::commands::run_command(
+        Init {
+            args: &args,
+            backup,
+            fleet,
+        }
+        .run(),
+    )
+    .map(|()| ExitCode::SUCCESS)
 }
 
 impl Command for Init<'_> {
@@ -156,7 +175,13 @@ impl Command for Init<'_> {
         let (secret, mut token) = (rand::random(), Token::default());
         (token.digest, token.role, token.uses_left) = (Token::digest_of(&secret), Role::Master, Some(1));
         token.lifetime = machine.timeout.0.as_micros().try_into()?;
-        let changes = [Change::SetAuthority(authority_of(&master)?), Change::AddToken(token)];
+        let mut changes = vec![Change::SetAuthority(authority_of(&master)?)];
+        changes.extend(
+            self.fleet
+                .iter()
+                .map(|it| Change::BeginMigration(Arc::new(it.migration.clone()))),
+        );
+        changes.push(Change::AddToken(token));
         let (keys, mut contacts) = (issuer::read_keys(master.key_file()?)?, Contacts::default());
         contacts.known.extend(machine.own_master()?);
         let own = master.identity.clone().with_masters(contacts.known.clone());
@@ -175,6 +200,7 @@ impl Command for Init<'_> {
         let key = self.given_key()?.or(private::read(&args.machine.etc("secrets.key"))?);
         master.create_directory(master.identity.path())?;
         master.provide("secrets_key", "secrets.key", &key.unwrap_or_else(issuer::new_key_file))?;
+        self.fleet.iter().try_for_each(|it| it.configure(master))?;
         master.provide("acls", "master.acls.json", ACLS)?;
         let beginning = match known {
             Some(known) => known,
@@ -190,8 +216,15 @@ impl Command for Init<'_> {
         };
         let mut bundle = issue_first_identity(master, &beginning, address)?;
         if let Some(file) = &args.restore {
-            copy_backup(master, file)?;
+            copy_initial_state(master, file)?;
             private::replace(&master.identity.file(RESTORED_FROM), &beginning.position)?;
+        }
+        match args.fleet.import.as_ref().zip(self.fleet.as_ref()) {
+            Some((file, fleet)) => {
+                copy_initial_state(master, file)?;
+                private::replace(&master.identity.file(IMPORTED_FROM), &fleet.description)?;
+            }
+            None => private::remove(&master.identity.file(IMPORTED_FROM))?,
         }
         let (raft_address, settings) = (format!("{address}:{}", master.raft_port()?), &mut master.settings);
         args.cluster.iter().for_each(|name| settings.set("cluster", name));
@@ -200,14 +233,8 @@ impl Command for Init<'_> {
         settings.unset("join");
         let own = settings.get("raft_advertise").unwrap_or(&raft_address).to_owned();
         settings.set("initial_cluster", format!("{}={own}", beginning.node_id));
-        for realm in [
-            "agents",
-            "frameworks",
-            "http_frameworks",
-            "http_readonly",
-            "http_readwrite",
-        ] {
-            settings.set(&format!("authenticate_{realm}"), true);
+        for flag in import::AUTHENTICATION_FLAGS {
+            settings.set(flag, true);
         }
         if let Some(owner) = master
             .data()
@@ -235,13 +262,13 @@ impl Init<'_> {
             master.join_through(&master.identity.require_bundle()?);
             master.save_for_next_start()?;
         }
-        private::remove(&master.work_dir().join(BACKUP_COPY))?;
+        private::remove(&master.work_dir().join(INITIAL_STATE))?;
         self.change_names(&master).await?;
-        tokens::print_join_commands(
-            &machine.identity(&Role::Operator).operator(CALL_TIMEOUT)?,
-            machine.kubernetes,
-        )
-        .await?;
+        let operator = machine.identity(&Role::Operator).operator(CALL_TIMEOUT)?;
+        tokens::print_join_commands(&operator, machine.kubernetes, self.fleet.is_none()).await?;
+        if self.fleet.is_some() {
+            say("Continue with docs/operating/migrating-from-mesos.md. `mesoraft status` shows what is still open.");
+        }
         say(&master.backup_advice()?);
         Ok(())
     }
@@ -263,6 +290,10 @@ impl Init<'_> {
         let Some(authority) = authority.filter(|_| self.backup.is_none()) else {
             return Ok(None);
         };
+        let imported = private::read(&master.identity.file(IMPORTED_FROM))?;
+        if let Some(conflict) = import_conflict(self.fleet.as_ref(), imported, master)? {
+            return Ok(Some(conflict.to_owned()));
+        }
         let keys = args.secrets_key.as_deref().map(issuer::read_keys).transpose()?;
         Ok(
             if let Some(name) = name.filter(|name| args.cluster.as_ref().is_some_and(|it| it != name)) {
@@ -301,6 +332,26 @@ impl Init<'_> {
     }
 }
 
+/// `imported` describes the state that the machine's cluster has begun with.
+fn import_conflict(
+    fleet: Option<&Fleet>,
+    imported: Option<String>,
+    master: &Service<'_>,
+) -> Result<Option<&'static str>> {
+    let is_enrolled = master.identity.bundle()?.is_some_and(|it| it.identity.enrolled_at != 0);
+    Ok(match fleet {
+        Some(fleet) if imported.as_ref() != Some(&fleet.description) => Some(
+            "this machine's cluster did not begin with these files, and is never overwritten. To start again, run \
+             `mesoraft leave --force` on every master",
+        ),
+        // The migration would never begin.
+        None if imported.is_some() && !is_enrolled => {
+            Some("an `init --import` was interrupted here; repeat it with that flag")
+        }
+        _ => None,
+    })
+}
+
 fn authority_of(master: &Service<'_>) -> Result<Arc<Authority>> {
     let bundle = master.identity.require_bundle()?;
     bundle.authority.context("the master's identity has no authority")
@@ -329,14 +380,14 @@ fn issue_first_identity(master: &Service<'_>, beginning: &Beginning, address: Ip
     Ok(bundle)
 }
 
-fn copy_backup(master: &mut Service<'_>, file: &Path) -> Result<()> {
+fn copy_initial_state(master: &mut Service<'_>, file: &Path) -> Result<()> {
     master.create_directory(&master.work_dir())?;
     let copy = tempfile::NamedTempFile::new_in(master.work_dir())?;
-    std::io::copy(&mut File::open(file)?, &mut copy.as_file()).context("cannot copy the backup")?;
+    std::io::copy(&mut File::open(file)?, &mut copy.as_file()).context("cannot copy the initial state")?;
     master.own(copy.path())?;
-    copy.persist(master.work_dir().join(BACKUP_COPY))?.sync_all()?;
+    copy.persist(master.work_dir().join(INITIAL_STATE))?.sync_all()?;
     master
         .settings
-        .set("initial_state", master.work_dir().join(BACKUP_COPY).display());
+        .set("initial_state", master.work_dir().join(INITIAL_STATE).display());
     Ok(())
 }

@@ -7,6 +7,7 @@ mod checks;
 mod configure;
 mod converge;
 mod defaults;
+mod fleet;
 pub(crate) mod init;
 pub(crate) mod join;
 pub(crate) mod leave;

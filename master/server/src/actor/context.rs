@@ -19,7 +19,7 @@ use crate::leadership::Completion;
 use crate::metrics::Metrics;
 use crate::replication::event_log::EventLog;
 use crate::replication::state_machine::{ProposalId, Published, ReplicatedRegistry, encode};
-use crate::security::authentication::Authentication;
+use crate::security::authentication::{Authentication, Realm};
 use crate::security::exposure::WeakPeers;
 
 /// What every part of one master shares.
@@ -69,6 +69,7 @@ pub(crate) struct Context {
     pub(crate) service: crate::health::service::Service,
     /// Empty unless this replica leads.
     pub(crate) weak_peers: ArcSwap<WeakPeers>,
+    pub(crate) migration_usage: crate::security::migration::usage::Usage,
     pub(crate) rejected_subscriptions: crate::health::rejected_subscriptions::RejectedSubscriptions,
     /// While this master leads: the connected agents that cannot start tasks, and why.
     pub(crate) impaired_agents: ArcSwap<crate::leadership::agents::impaired::Reasons>,
@@ -105,13 +106,42 @@ impl Context {
         flags
     }
 
+    /// `--authenticate_agents`, unless a migration waives it.
+    pub(crate) fn authenticates_agents(&self) -> bool {
+        self.config.authenticate_agents && !self.authentication.migration.waives("authenticate_agents")
+    }
+
+    /// The same for `--authenticate_frameworks`.
+    pub(crate) fn authenticates_drivers(&self) -> bool {
+        self.config.authenticate_frameworks && !self.authentication.migration.waives("authenticate_frameworks")
+    }
+
+    /// The same for `--authenticate_http_frameworks`.
+    pub(crate) fn authenticates_http_frameworks(&self) -> bool {
+        self.config.authenticate_http_frameworks && !self.authentication.migration.waives(Realm::Scheduler.flag())
+    }
+
     pub(crate) fn rights(&self, principal: Option<&str>) -> authorization::Rights {
+        self.rights_with(principal, |acls| self.authentication.migration.relax(acls))
+    }
+
+    /// Without what only a migration allows.
+    pub(crate) fn strict_rights(&self, principal: Option<&str>) -> authorization::Rights {
+        self.rights_with(principal, |_| None)
+    }
+
+    fn rights_with(
+        &self,
+        principal: Option<&str>,
+        relax: impl FnOnce(&Arc<authorization::Acls>) -> Option<Arc<authorization::Acls>>,
+    ) -> authorization::Rights {
         let (file, authentication) = (self.acls.load(), &self.authentication);
         let own = principal.and_then(|it| {
             authentication
                 .identities
                 .acls(file.as_ref(), it, || authentication.is_in_file(it))
         });
+        let own = own.or_else(|| relax(file.as_ref()?));
         authorization::Rights::new(own.as_ref().or(file.as_ref()), principal)
     }
 }

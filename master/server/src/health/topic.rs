@@ -60,6 +60,7 @@ topics! {
     FrameworkIdentity = "a-framework-does-not-match-its-identity",
     NoOffers = "a-framework-gets-no-offers",
     UnlimitedMemory = "agents-cannot-limit-memory",
+    Migration = "a-migration-is-not-finished",
 }
 
 impl From<Kind> for Topic {

@@ -7,8 +7,8 @@ use crate::actor::Context;
 use crate::leadership::agents::impaired;
 use crate::leadership::offers::starvation;
 use crate::replication::agreement;
-use crate::security::exposure;
 use crate::security::identities::mistakes;
+use crate::security::{exposure, migration};
 use crate::zookeeper::store;
 
 const PAUSED: &str =
@@ -30,6 +30,7 @@ impl Warnings {
         all.add(Topic::Unsecured, exposure::warnings(config));
         all.add(Topic::Unsecured, exposure::open_store(context));
         all.add(Topic::Unsecured, context.weak_peers.load().warnings(config));
+        all.add(Topic::Migration, migration::warnings(context, rights));
         all.add(Topic::AgentsImpaired, impaired::warning(context));
         all.add(Topic::UnlimitedMemory, impaired::memory_warnings(context));
         all.add(Topic::NoOffers, starvation::warnings(context, rights));

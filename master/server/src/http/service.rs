@@ -29,6 +29,7 @@ use crate::leadership::unavailable;
 use crate::relay;
 use crate::replication::agreement;
 use crate::security::authentication::Realm;
+use crate::security::migration::usage::Lack;
 
 /// Pause before this replica is asked again after it has answered that another leads and does not yet know who.
 const ASK_AGAIN: Duration = Duration::from_millis(10);
@@ -80,6 +81,23 @@ impl Edge {
                 "this master does not know the credential, and no quorum responds",
             )),
         }
+    }
+
+    /// Notes a client that the end of a migration will lock out; the leadership knows the schedulers. Returns whether only the
+    /// migration allows its plain text.
+    fn note_lacks(&self, route: Route, request: &HttpRequest, caller: &Caller) -> bool {
+        if !self.context.authentication.migration.is_in_progress() {
+            return false;
+        }
+        let (usage, address) = (&self.context.migration_usage, request.peer.ip());
+        let is_plain = usage.is_plain(request.peer);
+        let is_anonymous = caller.principal.is_none() && route.realm().is_some();
+        for (lack, applies) in [(Lack::Tls, is_plain), (Lack::Password, is_anonymous)] {
+            if applies && route != Route::Scheduler && !proxy::is_forwarded(request) {
+                usage.note_client(address, lack);
+            }
+        }
+        is_plain
     }
 
     async fn route(&self, mut request: HttpRequest) -> HttpResponse {
@@ -135,6 +153,7 @@ impl Edge {
                 return refusal;
             }
         };
+        let is_plain = self.note_lacks(route, &request, &caller);
         if route == Route::Prometheus && has_rest {
             return HttpResponse::status(404);
         }
@@ -146,8 +165,9 @@ impl Edge {
             caller.audit.settle(Some(rejection.status));
             return rejection;
         }
-        let relay =
-            relay.filter(|it| route == Route::Scheduler && !proxy::is_forwarded(&request) && it.takes(&request));
+        let relay = relay.filter(|it| {
+            route == Route::Scheduler && !is_plain && !proxy::is_forwarded(&request) && it.takes(&request)
+        });
         // A forwarded subscription is left to the leader, which would take its end for the framework's exit.
         if route != Route::Scheduler {
             self.context.authentication.watch(route.realm(), &request);
@@ -247,7 +267,10 @@ impl Edge {
             self.context.config.follower_wait
         };
         let deadline = Instant::now() + patience;
+        // The leader has to see that a scheduler uses plain text, or it would finish a migration that the scheduler needs.
+        let must_redirect = route == Route::Scheduler && self.context.migration_usage.is_plain(request.peer);
         let forwarder = match route {
+            _ if must_redirect => None,
             Route::Page | Route::PageAction => Some(&self.web.forwarder),
             _ => self.proxies(route, &request).then_some(&self.forwarder),
         };
@@ -269,6 +292,7 @@ impl Edge {
                 (LeaderView::Unknown, _) => return HttpResponse::text(503, "No leader elected"),
                 (LeaderView::Elsewhere { address, term }, None) => {
                     if route == Route::Scheduler
+                        && !must_redirect
                         && let Some(response) = Box::pin(self.detour(&request, address, *term)).await
                     {
                         return response;
@@ -373,6 +397,9 @@ impl Service for Edge {
 
     fn deliver_with_token(&self, message: Message, token: Option<Token>) -> BoxFuture<'_, ()> {
         Box::pin(async move {
+            if self.context.authentication.migration.is_in_progress() {
+                self.context.migration_usage.note_message(&message);
+            }
             if self.context.service.agents.is_actor(&message.to) {
                 return self.context.service.agents.receive(&message);
             }

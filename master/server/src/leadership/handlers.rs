@@ -78,7 +78,8 @@ handler! {
 
 handler! {
     /// Decides what a peer has proved and may do.
-    Authorizer from authorizer of FrameworkHandler, OperationHandler, LaunchHandler, RegistrationHandler;
+    Authorizer from authorizer of FrameworkHandler, RevocationHandler, OperationHandler, LaunchHandler,
+        RegistrationHandler;
     reads { context, registry, sessions, senders }
     writes {}
 }

@@ -158,6 +158,7 @@ impl Leadership {
             registry,
             context,
         };
+        leadership.context.authentication.migration.note_current();
         let config = &leadership.context.config;
         leadership.timers.at(now + config.allocation_interval, Timer::Allocate);
         leadership
@@ -246,6 +247,7 @@ impl Drop for Leadership {
     fn drop(&mut self) {
         self.context.metrics.allocation_runs.set_requests(0);
         self.context.weak_peers.store(Arc::default());
+        self.context.migration_usage.obstacles.store(None);
         self.context.service.excluded.store(Arc::default());
         self.context.outage_warning.store(None);
         self.context.impaired_agents.store(Arc::default());

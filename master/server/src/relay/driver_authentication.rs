@@ -97,7 +97,7 @@ impl Authentications {
 
     /// Revokes `session` when the secret that the sender of a message has proved is removed.
     pub(super) fn watch(&self, context: &Context, from: &Upid, message: &Message, session: &PeerClosed) {
-        if context.config.authenticate_frameworks
+        if context.authenticates_drivers()
             && let Some(proof) = self.sessions.proof(&qualify(from, message)).cloned()
         {
             let authentication = context.authentication.clone();

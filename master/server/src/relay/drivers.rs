@@ -242,9 +242,7 @@ impl Drivers {
         }
         let connected = self.connected.get(from);
         let own_addresses = connected.map(|driver| [driver.source, (*from.address.ip()).into()]);
-        if self.context.config.authenticate_frameworks
-            && own_addresses.is_some_and(|own| !own.contains(&message.peer.ip()))
-        {
+        if self.context.authenticates_drivers() && own_addresses.is_some_and(|own| !own.contains(&message.peer.ip())) {
             return self.reject(from, message);
         }
         let request = match decoding::decoder(&message.name).map(|decode| decode(message)) {

@@ -136,8 +136,8 @@ async fn subscribe(context: Arc<Context>, mut tunnel: Tunnel, next_rank: Rank) -
 /// The leader's flags and principals decide, whatever the relay was started with.
 fn unauthenticated(context: &Context, open: &Open) -> Option<String> {
     let is_required = match open.driver {
-        Some(_) => context.config.authenticate_frameworks,
-        None => context.config.authenticate_http_frameworks,
+        Some(_) => context.authenticates_drivers(),
+        None => context.authenticates_http_frameworks(),
     };
     let is_known = |principal: &&str| context.authentication.knows(principal);
     let at = open.driver.as_ref().unwrap_or(&open.peer);

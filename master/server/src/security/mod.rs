@@ -7,5 +7,6 @@ pub(crate) mod authentication;
 pub(crate) mod drivers;
 pub(crate) mod exposure;
 pub(crate) mod identities;
+pub(crate) mod migration;
 pub(crate) mod secrets;
 pub(crate) mod spare_connections;

@@ -55,7 +55,7 @@ impl DriverProbes {
         self.sample.start_round(self.addresses.iter().copied());
         for &address in &self.addresses {
             crate::security::drivers::declare(context, address);
-            let network = context.seams.network.clone();
+            let network = context.migration_usage.seams.network.clone();
             self.in_flight.spawn(async move {
                 let connected = timeout(limit, network.connect(&address.to_string())).await;
                 matches!(connected, Ok(Ok(_))).then_some(address)

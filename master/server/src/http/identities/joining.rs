@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use enrollment::{Admission, Arrival, Change, Claim, Denial, Identity, Join, Replacement, Role, State, Token, Trust};
-use master_core::version::ENROLLMENT;
+use master_core::version::{ENROLLMENT, MIGRATIONS};
 use seams::Peek;
 use serde_json::json;
 
@@ -45,10 +45,15 @@ impl Handler<'_> {
             .secrets_keys
             .unseal(sealed)
             .map_err(|_| forbidden("the leader has another --secrets_key"))?;
-        if !self.context.published.load().registry.has(ENROLLMENT) {
+        let is_migration = |it: &Change| matches!(it, Change::BeginMigration(_) | Change::FinishMigration);
+        let (what, needed) = match changes.iter().any(is_migration) {
+            true => ("migrations", MIGRATIONS),
+            false => ("identities", ENROLLMENT),
+        };
+        if !self.context.published.load().registry.has(needed) {
             return Err(forbidden(format!(
-                "identities need cluster version {}: upgrade all masters, and release the version",
-                ENROLLMENT.since
+                "{what} need cluster version {}: upgrade all masters, and release the version",
+                needed.since
             )));
         }
         if config.issuer.is_none()

@@ -7,6 +7,7 @@ mod inspection;
 mod joining;
 mod leaving;
 mod limits;
+mod migration;
 mod operators;
 mod presence;
 

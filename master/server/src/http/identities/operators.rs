@@ -14,8 +14,8 @@ use crate::security::identities::{Failure, commit, rotation, upkeep};
 impl Handler<'_> {
     pub(super) async fn operate(&self, call: Call) -> Result<Value, Failure> {
         let (context, directory, audit) = (self.context, self.directory(), &self.caller.audit);
-        self.principal()?;
-        if !self.caller.rights.is_unrestricted() {
+        // An identity outlasts a migration, so its permissive rules must not yield one.
+        if !context.strict_rights(Some(self.principal()?)).is_unrestricted() {
             return Err(forbidden(
                 "managing tokens and identities needs a principal that may do everything",
             ));
@@ -58,6 +58,8 @@ impl Handler<'_> {
                 audit.describe_change("FINISH_ROTATION", || json!({"generation": generation}));
                 self.finish_rotation(generation).await
             }
+            Call::Migration => Ok(json!(self.migration_progress().await?)),
+            Call::FinishMigration(force) => Ok(json!(self.finish_migration(force).await?)),
             _ => Err(Denial::Invalid("unknown call".to_owned()).into()),
         }
     }

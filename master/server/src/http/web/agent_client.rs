@@ -41,7 +41,7 @@ impl AgentClient {
             address,
             authorization: query.authorization.clone(),
             is_challenged: false,
-            is_trusted: web.context.config.authenticate_agents,
+            is_trusted: web.context.authenticates_agents(),
             next_offset: None,
         }
     }
@@ -116,7 +116,7 @@ impl AgentClient {
         if !self.is_trusted {
             HttpResponse::text(
                 403,
-                "The agent requires your credentials. Masters forward them only when they run with \
+                "The agent requires your credentials. Masters forward them only while they enforce \
                  --authenticate_agents.",
             )
         } else if self.is_challenged {

@@ -45,7 +45,7 @@ impl RemovalHandler<'_> {
         }
         let turn: Vec<AgentId> = ids()
             .filter(is_missing)
-            .filter(|id| !self.is_locked_out(id, now))
+            .filter(|id| !self.is_locked_out(id, now) && !self.has_yet_to_move(id))
             .take(UNREACHABLE_PER_TURN)
             .cloned()
             .collect();
@@ -62,6 +62,12 @@ impl RemovalHandler<'_> {
             }
         }
         self.timers.at(again, Timer::RecoveredAgents);
+    }
+
+    /// Its tasks are unknown, so frameworks would launch duplicates. `status` names it until it moves or is marked gone.
+    fn has_yet_to_move(&self, agent_id: &AgentId) -> bool {
+        self.registry.agent(agent_id).is_some_and(|it| it.is_awaited())
+            && self.context.authentication.migration.is_in_progress()
     }
 
     fn is_locked_out(&self, agent_id: &AgentId, now: Instant) -> bool {

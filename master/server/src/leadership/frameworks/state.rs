@@ -16,6 +16,7 @@ use tokio::time::Instant;
 use super::reconcile::questions::{Question, Questions};
 use super::relayed::Relayed;
 use super::subscriber::Subscriber;
+use crate::security::migration::usage::Lack;
 
 /// Soft state of one framework.
 #[derive(Debug, Default)]
@@ -35,6 +36,7 @@ pub(crate) struct FrameworkConnection {
     /// The HTTP connection or the tunnel of its scheduler.
     peer: Option<PeerClosed>,
     is_locked_out: bool,
+    lacks: Vec<Lack>,
 }
 
 impl FrameworkConnection {
@@ -45,6 +47,11 @@ impl FrameworkConnection {
     /// Whether it is disconnected because its secret was removed.
     pub(crate) fn is_locked_out(&self) -> bool {
         self.is_locked_out
+    }
+
+    /// What its scheduler has subscribed without.
+    pub(crate) fn lacks(&self) -> &[Lack] {
+        &self.lacks
     }
 
     /// Whether it is offered anything.
@@ -210,6 +217,10 @@ impl Frameworks {
 
     pub(crate) fn set_peer(&mut self, framework_id: &FrameworkId, peer: Option<PeerClosed>) {
         self.change(framework_id, |it| it.peer = peer);
+    }
+
+    pub(crate) fn set_lacks(&mut self, framework_id: &FrameworkId, lacks: Vec<Lack>) {
+        self.change(framework_id, |it| it.lacks = lacks);
     }
 
     /// Its driver has aborted.

@@ -29,6 +29,7 @@ use crate::actor::reply::Reply;
 use crate::health::rejected_subscriptions::Applicant;
 use crate::leadership::handlers::FrameworkHandler;
 use crate::leadership::proposals::{Pending, rejection_text, unavailable};
+use crate::security::migration::usage::Lack;
 
 pub(crate) const BEING_REPLACED: &str = "another scheduler is subscribing as this framework";
 
@@ -79,6 +80,7 @@ pub(crate) struct Subscription {
     pub(crate) offer_constraints: Option<OfferConstraints>,
     pub(crate) caller: Caller,
     pub(crate) applicant: Applicant,
+    pub(crate) lacks: Vec<Lack>,
     pub(crate) reply: Reply,
 }
 
@@ -158,6 +160,7 @@ impl FrameworkHandler<'_> {
             offer_constraints: subscribe.offer_constraints,
             caller,
             applicant,
+            lacks: self.lacks_of(principal, peer),
             reply,
         });
         if unchanged {
@@ -177,6 +180,11 @@ impl FrameworkHandler<'_> {
             }
             None => self.proposer().propose(command, Pending::Subscribe(subscription)),
         }
+    }
+
+    fn lacks_of(&self, principal: Option<&str>, peer: SocketAddr) -> Vec<Lack> {
+        let tls = self.context.migration_usage.is_plain(peer).then_some(Lack::Tls);
+        Vec::from_iter(tls.into_iter().chain(principal.is_none().then_some(Lack::Password)))
     }
 
     /// Whether the registry has the caller's relay session for the framework, or none if the caller is direct.
@@ -264,6 +272,7 @@ impl FrameworkHandler<'_> {
             offer_constraints,
             caller,
             applicant,
+            lacks,
             reply,
             ..
         } = subscription;
@@ -288,6 +297,7 @@ impl FrameworkHandler<'_> {
         self.replace_subscriber(framework_id, subscriber);
         self.frameworks.set_relayed(framework_id, relayed);
         self.frameworks.set_peer(framework_id, peer);
+        self.frameworks.set_lacks(framework_id, lacks);
         self.frameworks
             .set_preferences(framework_id, suppressed_roles, offer_constraints);
         self.roll_call.framework_subscribed(framework_id);

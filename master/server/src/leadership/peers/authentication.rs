@@ -104,7 +104,7 @@ pub(crate) fn driver_principal(
 ) -> Result<Option<Arc<str>>, String> {
     match (standing, claimed) {
         (Standing::Pending, _) => Err("Re-authentication in progress".to_owned()),
-        (Standing::Unproved, _) if context.config.authenticate_frameworks => {
+        (Standing::Unproved, _) if context.authenticates_drivers() => {
             Err(format!("Framework at {pid} is not authenticated"))
         }
         (Standing::Unproved, _) => Ok(None),

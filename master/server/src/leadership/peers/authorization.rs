@@ -224,7 +224,7 @@ impl Authorizer<'_> {
     pub(crate) fn agent_principal(&self, pid: &Upid) -> Result<Option<Arc<str>>, String> {
         match self.standing(pid) {
             Standing::Proved(principal) => Ok(Some(principal)),
-            _ if !self.context.config.authenticate_agents => Ok(None),
+            _ if !self.context.authenticates_agents() => Ok(None),
             _ => Err(format!("Agent at {pid} is not authenticated")),
         }
     }

@@ -4,6 +4,7 @@ pub(crate) mod authentication;
 mod authorization;
 mod decoding;
 mod messenger;
+mod migration;
 pub(crate) mod names;
 pub(crate) mod revocation;
 pub(crate) mod senders;

@@ -85,16 +85,15 @@ impl RevocationHandler<'_> {
             (None, None) => (is_agent(pid), !is_agent(pid)),
             (agent, driver) => (agent.is_some(), driver.is_some()),
         };
-        let config = &self.context.config;
-        (agent && config.authenticate_agents) || (driver && config.authenticate_frameworks)
+        (agent && self.context.authenticates_agents()) || (driver && self.context.authenticates_drivers())
     }
 
     /// The principal of a subscribed framework, if its scheduler has had to prove it.
     fn required_principal(&self, id: &FrameworkId) -> Option<&str> {
-        let (config, connection) = (&self.context.config, self.frameworks.get(id)?);
+        let connection = self.frameworks.get(id)?;
         let is_required = match connection.driver().or_else(|| connection.relayed()?.driver.as_ref()) {
-            Some(_) => config.authenticate_frameworks,
-            None => config.authenticate_http_frameworks,
+            Some(_) => self.context.authenticates_drivers(),
+            None => self.context.authenticates_http_frameworks(),
         };
         self.registry
             .framework(id)?
@@ -131,8 +130,10 @@ impl RevocationHandler<'_> {
             return;
         };
         // The registry does not say which API a framework uses.
-        let config = &self.context.config;
-        let flags = [config.authenticate_frameworks, config.authenticate_http_frameworks];
+        let flags = [
+            self.context.authenticates_drivers(),
+            self.context.authenticates_http_frameworks(),
+        ];
         let is_locked_out = |principal: &str| {
             (flags.contains(&true) && known.has_lost_secret_lately(principal))
                 || (!flags.contains(&false) && !self.context.authentication.knows(principal))

@@ -58,6 +58,7 @@ impl Leadership {
                 }
                 Timer::CheckPeers => {
                     self.revocation().check_sessions(now);
+                    self.revocation().check_migration();
                     self.unregistered().check_unregistered(now);
                     self.gate().publish_weak_peers();
                     self.timers.at(now + PEER_CHECK_INTERVAL, Timer::CheckPeers);

@@ -151,8 +151,8 @@ impl View<'_> {
     }
 
     /// The principals of the frameworks with an identity whose schedulers are probably running, but have lost their leader or
-    /// their relay. No master knows which certificate they use.
-    pub(crate) fn returning_frameworks(&self) -> Vec<String> {
+    /// their relay, and the same for Apache's agents. No master knows which certificate they use.
+    pub(crate) fn returning_programs(&self) -> Vec<String> {
         let is_new_leader = self.tenure.started().elapsed() < self.context.config.total_ping_timeout();
         let is_returning = |id| match self.frameworks.get(id).filter(|it| it.subscribed_at().is_some()) {
             Some(it) => !it.is_subscribed() && it.relayed().is_some_and(|relayed| !relayed.has_left.is_closed()),
@@ -160,9 +160,15 @@ impl View<'_> {
         };
         let returning = self.registry.frameworks().filter(|it| is_returning(&it.id));
         let principals = returning.map(|it| it.info.principal());
+        let agents = self
+            .registry
+            .agents()
+            .filter(|it| is_new_leader && !it.deduplicates_launches);
+        let agents = agents.filter(|it| !self.agents.contains(&it.id));
         principals
             .filter(|it| self.registry.enrollment().framework(it).is_some())
             .map(str::to_owned)
+            .chain(agents.map(|it| format!("the agent {}", it.pid)))
             .collect()
     }
 

@@ -27,6 +27,7 @@ use tokio::time::Instant;
 pub(crate) use realm::Realm;
 
 use super::identities::Identities;
+use super::migration::Migration;
 use crate::config::MasterConfig;
 use crate::replication::state_machine::Published;
 
@@ -69,6 +70,7 @@ impl Known {
 pub(crate) struct Authentication {
     known: ArcSwapOption<Known>,
     pub(crate) identities: Identities,
+    pub(crate) migration: Migration,
     pub(crate) principals: PrincipalCheck,
     /// Hashes secrets; other in every process.
     key: [u8; 16],
@@ -96,6 +98,7 @@ impl Authentication {
     fn new(config: &MasterConfig, published: Arc<ArcSwap<Published>>, seams: &Seams) -> Result<Self, CredentialsError> {
         let authentication = Authentication {
             known: ArcSwapOption::empty(),
+            migration: Migration::new(config, published.clone()),
             identities: Identities::new(published, config.secrets_keys.clone()),
             principals: PrincipalCheck::default(),
             key: seams.random_uuid(),
@@ -192,11 +195,11 @@ impl Authentication {
 
     /// Ends the stream that responds to this request when its secret is removed.
     pub(crate) fn watch(self: &Arc<Self>, realm: Option<Realm>, request: &HttpRequest) {
-        if realm.is_some_and(|realm| self.demands_proof(realm)) {
+        if let Some(realm) = realm.filter(|realm| self.demands_proof(*realm)) {
             let (this, header) = (self.clone(), request.headers.get("authorization").map(str::to_owned));
             request
                 .closed
-                .valid_while(move || this.verify(header.as_deref()).is_some());
+                .valid_while(move || this.migration.waives(realm.flag()) || this.verify(header.as_deref()).is_some());
         }
     }
 
@@ -209,7 +212,7 @@ impl Authentication {
     }
 
     /// Who sends this request to an endpoint of `realm`. `None` where nobody has to say who he is; what he says there is
-    /// not looked at, as in Mesos.
+    /// not looked at, as in Mesos. During a migration, a credential can be optional.
     ///
     /// Errors: the `401` for whoever does not prove a principal though he has to.
     pub(crate) fn principal_of(
@@ -221,7 +224,7 @@ impl Authentication {
             return Ok(None);
         };
         let proved = self.verify(request.headers.get("authorization"));
-        if proved.is_none() {
+        if proved.is_none() && !self.migration.waives(realm.flag()) {
             tracing::debug!(peer = %request.peer, realm = realm.name(), "rejected a request without valid credentials");
             return Err(realm.unauthorized());
         }

@@ -23,6 +23,15 @@ impl Realm {
         }
     }
 
+    /// The flag that closes it.
+    pub(crate) fn flag(self) -> &'static str {
+        match self {
+            Realm::Scheduler => "authenticate_http_frameworks",
+            Realm::Readonly => "authenticate_http_readonly",
+            Realm::Readwrite => "authenticate_http_readwrite",
+        }
+    }
+
     /// The answer to whoever does not prove a principal.
     pub(crate) fn unauthorized(self) -> HttpResponse {
         HttpResponse::status(401).header("WWW-Authenticate", format!("Basic realm=\"{}\"", self.name()))

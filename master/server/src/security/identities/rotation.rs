@@ -6,6 +6,7 @@ use std::sync::Arc;
 use arc_swap::ArcSwap;
 use authorization::{Action, Rights};
 use enrollment::{Authority, Change, Overview, Role, Secrets};
+use master_core::Registry;
 use seams::Peek;
 use seams::address::host;
 
@@ -39,12 +40,23 @@ impl Progress {
     }
 }
 
+/// Their addresses. Only mesoraft's agents deduplicate launches.
+fn apache_agents(registry: &Registry) -> BTreeSet<String> {
+    let agents = registry.agents().filter(|it| !it.deduplicates_launches);
+    agents
+        .filter_map(|it| Some(it.pid.split_once('@')?.1.to_owned()))
+        .collect()
+}
+
 /// Renewed files do not show what a program uses: libmesos reads its certificate once.
 pub(super) async fn observe_peers(context: &Context) -> Result<(), Failure> {
     let identities = &context.authentication.identities;
     let authority = identities.directory().authority()?.clone();
     let mut peers = match authority.roots.first().filter(|_| authority.is_rotating).cloned() {
-        Some(root) => with_issuer(context, move |issuer| issuer.outdated_peers(&root.api)).await?,
+        Some(root) => {
+            let agents = apache_agents(&context.published.load().registry);
+            with_issuer(context, move |issuer| issuer.outdated_peers(&root.api, &agents)).await?
+        }
         None => Vec::new(),
     };
     peers.truncate(OUTDATED_PEERS_MAX);
@@ -116,6 +128,8 @@ pub(crate) async fn overview(context: &Context) -> Result<Overview, Failure> {
         .filter_map(|it| Some(("agent", host(it.pid.split_once('@')?.1))));
     let in_use = BTreeSet::from_iter(masters.chain(agents).map(|(kind, host)| (kind, host.to_owned())));
     let mut unjoined = in_use.clone();
+    let apache_agents = apache_agents(&published.registry);
+    let apache_hosts = BTreeSet::from_iter(apache_agents.iter().map(|it| host(it)));
     for identity in directory.identities().filter(|it| it.is_live()) {
         let kind = if matches!(identity.role, Role::Master | Role::Manager) {
             "master"
@@ -133,10 +147,13 @@ pub(crate) async fn overview(context: &Context) -> Result<Overview, Failure> {
             unjoined.remove(&(kind, host.clone()));
         }
         if is_needed && identity.generation < authority.generation {
-            overview.pending.push(match identity.role {
-                Role::Framework { .. } => format!("{} (needs `mesoraft identities renew`)", identity.principal),
-                _ => identity.principal.clone(),
-            });
+            let is_apache = address.is_some_and(|it| apache_hosts.contains(&*it));
+            overview
+                .pending
+                .push(match is_apache || matches!(identity.role, Role::Framework { .. }) {
+                    true => format!("{} (needs `mesoraft identities renew`)", identity.principal),
+                    false => identity.principal.clone(),
+                });
         }
     }
     overview.pending.extend(
@@ -152,7 +169,7 @@ pub(crate) async fn overview(context: &Context) -> Result<Overview, Failure> {
 async fn unconverted_programs(context: &Context) -> Result<Vec<String>, Failure> {
     let own = context.authentication.identities.rotation.outdated_peers.load_full();
     let peers = BTreeSet::from_iter(service::outdated_peers_of_others(context).chain(own.iter().cloned()));
-    let returning = actor::ask(context, |leadership| leadership.view().returning_frameworks()).await;
+    let returning = actor::ask(context, |leadership| leadership.view().returning_programs()).await;
     let returning = returning.ok_or_else(|| Failure::Unavailable("this master is not leading".to_owned()))?;
     let peers = peers
         .iter()

@@ -47,8 +47,10 @@ pub(crate) fn is_agent(pid: &Upid) -> bool {
 impl Gate<'_> {
     /// Whether the message may be handled. If not, it has been counted.
     pub(crate) fn check_sender(&mut self, message: &Message, token: Option<Token>) -> bool {
-        let config = &self.context.config;
-        let (checks_agents, checks_drivers) = (config.authenticate_agents, config.authenticate_frameworks);
+        let (checks_agents, checks_drivers) = (
+            self.context.authenticates_agents(),
+            self.context.authenticates_drivers(),
+        );
         // A message without a sender is dropped when it is decoded.
         let Some(from) = message.from.as_ref().filter(|_| checks_agents || checks_drivers) else {
             return true;
@@ -111,7 +113,7 @@ impl Gate<'_> {
 impl AgentCheck<'_> {
     /// Whether a message about an agent comes from that agent. If not, it has been reported.
     pub(crate) fn is_from_agent(&mut self, agent_id: &AgentId, from: &Upid) -> bool {
-        if !self.context.config.authenticate_agents {
+        if !self.context.authenticates_agents() {
             return true;
         }
         let pid = self.agents.get(agent_id).map(|agent| agent.pid());

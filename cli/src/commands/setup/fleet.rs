@@ -1,0 +1,124 @@
+//! `init --import`: what the first master takes over from the masters of an Apache Mesos fleet.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context, Result, ensure};
+use authorization::Acls;
+use enrollment::Migration;
+use master_server::InitialState;
+use sha2::{Digest, Sha256};
+
+use super::service::Service;
+use crate::commands::import;
+use crate::output::complain;
+
+#[derive(Debug, clap::Args)]
+pub(super) struct FleetFlags {
+    /// Take over an Apache Mesos cluster from this file of `mesoraft import`. Its agents and frameworks connect as they are,
+    /// until `mesoraft migration finish`
+    #[arg(long = "import", value_name = "FILE", conflicts_with = "restore")]
+    pub(super) import: Option<PathBuf>,
+    /// The --credentials of the former masters, which is copied to /etc/mesoraft
+    #[arg(long = "credentials", value_name = "FILE", requires = "import")]
+    credentials: Option<PathBuf>,
+    /// The --acls of the former masters, whose rules are copied to /etc/mesoraft
+    #[arg(long = "acls", value_name = "FILE", requires = "import")]
+    acls: Option<PathBuf>,
+}
+
+pub(super) struct Fleet {
+    /// Differs if a repeated command has other files.
+    pub(super) description: String,
+    pub(super) migration: Migration,
+    cluster: Option<String>,
+    credentials: Option<String>,
+    acls: Option<Acls>,
+}
+
+impl FleetFlags {
+    pub(super) fn read(&self) -> Result<Option<Fleet>> {
+        let Some(file) = &self.import else { return Ok(None) };
+        let (state, mut flags) = read_state(file).with_context(|| format!("--import={}", file.display()))?;
+        // An Apache agent exits if the masters reject its credential.
+        for (flag, given) in [("credentials", &self.credentials), ("acls", &self.acls)] {
+            ensure!(
+                given.is_some() || !flags.contains_key(flag),
+                "the former masters have --{flag}; pass that file as --{flag}"
+            );
+        }
+        let named = |flag: &str, file: &Path| format!("--{flag}={}", file.display());
+        let credentials = (self.credentials.as_deref())
+            .map(|file| read_credentials(file).with_context(|| named("credentials", file)))
+            .transpose()?;
+        let acls = (self.acls.as_deref())
+            .map(|file| read_acls(file).with_context(|| named("acls", file)))
+            .transpose()?;
+        let mut migration = Migration::default();
+        let waived = import::AUTHENTICATION_FLAGS
+            .iter()
+            .filter(|it| flags.get(**it).is_none_or(|it| it != "true"));
+        migration.waived_flags = waived.map(|it| (*it).to_owned()).collect();
+        migration.is_permissive = acls.as_ref().is_none_or(|it| *it == it.with_permissive(true));
+        Ok(Some(Fleet {
+            description: format!(
+                "{state}\n{:?}\n{:?}\n{:?}\n",
+                migration.waived_flags,
+                acls.as_ref().map(Acls::checksum),
+                credentials.as_ref().map(|it| format!("{:x}", Sha256::digest(it)))
+            ),
+            migration,
+            cluster: flags
+                .remove("cluster")
+                .filter(|it| super::init::cluster_name(it).is_ok()),
+            credentials,
+            acls,
+        }))
+    }
+}
+
+fn read_state(file: &Path) -> Result<(InitialState, BTreeMap<String, String>)> {
+    let state = import::read_file(file)?.context("there is no such file; write it with `mesoraft import --to`")?;
+    let flags = import::flags_of(&state);
+    // Without them, the new masters could admit what the former ones have rejected.
+    ensure!(
+        flags.contains_key("authenticate_http_readonly"),
+        "it does not say what the former masters require. Repeat `mesoraft import` with this release, and with a \
+         --credential that may view flags"
+    );
+    Ok((InitialState::of(&state).map_err(anyhow::Error::msg)?, flags))
+}
+
+fn read_credentials(file: &Path) -> Result<String> {
+    credentials::Credentials::read(file)?;
+    Ok(user_file::read(file, user_file::Kind::Credentials)?)
+}
+
+fn read_acls(file: &Path) -> Result<Acls> {
+    let (acls, warnings) = Acls::parse(user_file::read(file, user_file::Kind::Acls)?.as_bytes())?;
+    warnings
+        .iter()
+        .for_each(|it| complain(&format!("warning: --acls: {it}")));
+    Ok(acls)
+}
+
+impl Fleet {
+    /// The masters that join get all of this from the leader.
+    pub(super) fn configure(&self, master: &mut Service<'_>) -> Result<()> {
+        if let Some(text) = &self.credentials {
+            master.settings.unset("credentials");
+            master.provide("credentials", "credentials", text)?;
+        }
+        if let Some(acls) = &self.acls {
+            let text = format!("{:#}\n", acls.with_permissive(false));
+            master.settings.unset("acls");
+            master.provide("acls", "master.acls.json", &text)?;
+        }
+        if let Some(name) = &self.cluster {
+            master.settings.set_default("cluster", name);
+        }
+        // Apache's agents and drivers follow a failover only through `zk://`.
+        master.settings.suggest("zk_port", 2181);
+        Ok(())
+    }
+}

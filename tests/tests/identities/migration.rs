@@ -1,0 +1,50 @@
+//! `init --import` and `migration finish` where the operator does not follow the page.
+
+use anyhow::Result;
+
+use super::run;
+
+#[test]
+fn late_agents_are_awaited_and_a_forced_finish_locks_out_the_rest_for_good() -> Result<()> {
+    run(&[r#"
+        mesoraft master --ip=$NET.9 --initial_cluster=1=$NET.9:5150 --work_dir=old >old.log 2>&1 & old=$!
+        agent() { mesoraft agent --ip=$NET.$1 --hostname=agent$1 --work_dir=agent$1 "${@:2}" >>agent$1.log 2>&1 & agents+=" $!"; }
+        for n in 4 5; do agent $n --master=$NET.9:5050; done
+        eventually "mesoraft import --from=$NET.9:5050 --to=state.json | grep '2 agents'"
+        kill -9 $old $agents
+
+        sed 's/authenticate_http_readonly/other/' state.json > earlier.json
+        fails_with 'does not say what the former masters require' on 1 init --import=earlier.json
+        fails_with 'no such file' on 1 init --import=missing.json
+        mkdir -p 1/etc/mesoraft; echo MESOS_AGENT_REREGISTER_TIMEOUT=1secs > 1/etc/mesoraft/master
+        on 1 init --import=state.json
+        test ! -e $(identity 1 agent)
+        on 1 init --agent=true
+        eventually "mesoraft status 2>&1 | grep \"can read the cluster's keys\""
+
+        # One has neither TLS nor a password, the other and the scheduler only lack the password.
+        agent 4 --master=$NET.1:5050
+        eventually has_agents 2
+        mesoraft join --dir=identity5 --ip=$NET.5 $(token agent)
+        (https 1:5050/api/v1/scheduler -N -H 'Content-Type: application/json' -o events \
+          -d '{"type": "SUBSCRIBE", "subscribe": {"framework_info": {"name": "anonymous", "user": "nobody"}}}' || true
+          touch ended) &
+        eventually 'grep SUBSCRIBED events'
+        fails_with '"agent5" .* is not connected' mesoraft migration finish --dry_run
+        agent 5 --master=$NET.1:5050 --ssl_ca_file=identity5/ca.pem --ssl_cert_file=identity5/cert.pem \
+          --ssl_key_file=identity5/key.pem --ssl_verify_server_cert=false
+        eventually has_agents 3
+        fails_with '"agent5" at [0-9.:]* does not authenticate' mesoraft migration finish
+        test ! -e ended
+
+        mesoraft migration finish --force | grep '"anonymous" .* does not authenticate'
+        eventually 'has_agents 1 && test -e ended'
+        on 1 init --import=state.json
+        stop 1 master; start 1 master
+        eventually has_agents 1
+        test $(code 1:5050/state) = 401
+        test $(curl -s --noproxy '*' -o /dev/null -w '%{http_code}' $NET.1:5050/health) = 426
+
+        on 2 init --agent=false
+        fails_with 'did not begin with these files' on 2 init --import=state.json"#])
+}
