@@ -218,6 +218,7 @@ impl Actor {
         let now = Instant::now();
         host.clear_cache();
         Actor {
+            drivers: drivers::Drivers::new(&seams, links.self_address()),
             disk: disk::DiskWatch::new(now),
             outage: None,
             progress: seams::stalls::event_loop("the agent's event loop"),
@@ -243,7 +244,6 @@ impl Actor {
             ping_deadline: None,
             streams: HashMap::new(),
             stream_number: 0,
-            drivers: drivers::Drivers::default(),
             started: HashMap::new(),
             answers: Vec::new(),
             next_sweep: now + SWEEP_INTERVAL,

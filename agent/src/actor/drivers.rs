@@ -3,7 +3,7 @@
 //! Source: Mesos `src/exec/exec.cpp`, and `registerExecutor` and `reregisterExecutor` in `src/slave/slave.cpp`.
 
 use std::collections::{HashMap, VecDeque};
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddrV4};
 use std::time::Duration;
 
 use libprocess::{EMPTY_UPID, Links, Message, Upid};
@@ -15,6 +15,8 @@ use proto::internal::{
 use proto::v1::TaskStatus;
 use proto::v1::executor::{Call, Event, call, event};
 use proto::v1::task_status::Source;
+use seams::Seams;
+use tokio::sync::mpsc;
 use tokio::time::Instant;
 
 use super::Actor;
@@ -27,8 +29,10 @@ use crate::processes::Change;
 const EXIT_DELAY: Duration = Duration::from_millis(250);
 
 /// The connected drivers.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(super) struct Drivers {
+    /// Unlike the links to masters, these fall back to plain text on this host.
+    links: Links,
     by_container: HashMap<String, Driver>,
     /// Changes of their processes, oldest first, with the time at which each is due.
     deferred: VecDeque<(Instant, Change)>,
@@ -43,10 +47,23 @@ struct Driver {
 }
 
 impl Drivers {
+    pub(super) fn new(seams: &Seams, own_address: SocketAddrV4) -> Drivers {
+        let network = seams.network.with_local_plain_text();
+        let seams = seams
+            .clone()
+            .with_network(network.unwrap_or_else(|| seams.network.clone()));
+        Drivers {
+            // The end of an executor is noticed by its process, not by its link.
+            links: Links::new(seams, own_address, mpsc::channel(1).0),
+            by_container: HashMap::new(),
+            deferred: VecDeque::new(),
+        }
+    }
+
     /// Sends an event to the driver of a container. Returns whether it has one.
-    pub(super) fn send(&mut self, links: &Links, container: &str, event: &Event) -> bool {
+    pub(super) fn send(&mut self, container: &str, event: &Event) -> bool {
         let driver = self.by_container.get_mut(container);
-        driver.map(|driver| driver.send(links, event.clone())).is_some()
+        driver.map(|driver| driver.send(&self.links, event.clone())).is_some()
     }
 
     /// Holds back a change of a driver's process for [`EXIT_DELAY`]. Returns whether it did.
@@ -167,7 +184,7 @@ impl Actor {
                 framework_id = framework, executor_id = executor, %from,
                 "rejected a v0 executor: it cannot authenticate, --authenticate_http_executors is set, and it is not exempt"
             );
-            shut_down(&self.links, from);
+            shut_down(&self.drivers.links, from);
             return Some(());
         }
         self.open_driver(container, from, false);
@@ -219,14 +236,8 @@ impl Actor {
     }
 
     pub(super) fn close_driver(&mut self, container: &str) {
-        // A driver names its own address, so it may have named the leader's.
-        if let Some(Driver { pid, .. }) = self.drivers.by_container.remove(container)
-            && self
-                .leader
-                .as_ref()
-                .is_none_or(|leader| leader.pid.address != pid.address)
-        {
-            self.links.unlink(pid.address);
+        if let Some(Driver { pid, .. }) = self.drivers.by_container.remove(container) {
+            self.drivers.links.unlink(pid.address);
         }
     }
 
@@ -235,7 +246,7 @@ impl Actor {
         let Some(id) = self.book.agent_id() else { return };
         let message = ReconnectExecutorMessage { slave_id: id.into() };
         for pid in self.book.running_drivers() {
-            send(&self.links, pid, driver::RECONNECT, &message);
+            send(&self.drivers.links, pid, driver::RECONNECT, &message);
         }
     }
 }

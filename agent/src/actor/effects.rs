@@ -125,7 +125,7 @@ impl Actor {
     }
 
     fn send_event(&mut self, container: &str, event: &Event) {
-        if self.drivers.send(&self.links, container, event) {
+        if self.drivers.send(container, event) {
             return;
         }
         let Some(stream) = self.streams.get(container) else {

@@ -33,8 +33,10 @@ fn until_printed(stage: &Stage, line: &str) -> Result<()> {
 
 #[test]
 #[ignore = "needs Go"]
-fn a_v0_executor_runs_tasks_across_an_agent_restart() -> Result<()> {
-    let mut stage = Stage::new(Cluster::builder().masters(1).agents(1).start()?)?;
+fn a_v0_executor_without_tls_runs_tasks_across_a_restart_of_an_agent_with_tls() -> Result<()> {
+    // Only the master accepts plain text from anybody: the scheduler has no TLS.
+    let cluster = Cluster::builder().masters(1).agents(1).tls();
+    let mut stage = Stage::new(cluster.master_flag("--ssl_support_downgrade=true").start()?)?;
     stage.launch(&[
         task("killed")?,
         task("offline")?,
