@@ -162,8 +162,8 @@ impl Master {
         let backups = config.backups.clone().map(|it| Backups::new(it, &seams)).transpose()?;
         let published = Arc::new(ArcSwap::from_pointee(Published::default()));
         let authentication = Authentication::start(&config, published.clone(), &seams)?;
-        let migration_usage = migration::usage::Usage::new(&seams, authentication.clone(), config.has_identity);
-        let (server, starting) = open_port(&config, &migration_usage.seams).await?;
+        let usage = migration::usage::Usage::new(&seams, authentication.clone(), config.has_identity);
+        let (server, starting) = open_port(&config, &usage.seams).await?;
         let pid = advertised(&config, server.local_addr());
         let hostname = config.hostname.clone().unwrap_or_else(|| pid.address.ip().to_string());
         let detection_port = open_detection(&config, seams.clone()).await?;
@@ -198,12 +198,8 @@ impl Master {
         let (completions_sender, completions) = mpsc::unbounded_channel();
         let (mailbox_sender, mailbox) = Mailbox::new(MAILBOX);
         let context = Arc::new(Context {
-            links: Links::new(migration_usage.seams.clone(), pid.address, exited_sender),
-            service: service::Service::new(
-                &migration_usage.seams,
-                pid.address,
-                detection_port.as_ref().map(Port::number),
-            ),
+            links: Links::new(usage.seams.clone(), pid.address, exited_sender),
+            service: service::Service::new(&usage.seams, pid.address, detection_port.as_ref().map(Port::number)),
             log,
             authentication,
             pid,
@@ -230,7 +226,7 @@ impl Master {
             logging_level: Arc::default(),
             health: Monitor::new(config.certificates.clone().unwrap_or_else(|| Arc::new(Vec::new))),
             weak_peers: ArcSwap::default(),
-            migration_usage,
+            migration_usage: usage,
             rejected_subscriptions: Default::default(),
             outage_warning: Default::default(),
             impaired_agents: ArcSwap::default(),

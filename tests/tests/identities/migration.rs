@@ -17,8 +17,15 @@ fn late_agents_are_awaited_and_a_forced_finish_locks_out_the_rest_for_good() -> 
         fails_with 'does not say what the former masters require' on 1 init --import=earlier.json
         fails_with 'no such file' on 1 init --import=missing.json
         mkdir -p 1/etc/mesoraft; echo MESOS_AGENT_REREGISTER_TIMEOUT=1secs > 1/etc/mesoraft/master
+        fails_with . mesoraft init --import=state.json --root=1 --ip=$NET.1 --timeout=1ms
+        fails_with 'was interrupted here' on 1 init
         on 1 init --import=state.json
         test ! -e $(identity 1 agent)
+        mkdir -p 3/etc/mesoraft; printf 'MESOS_%s\n' FOLLOWER_MODE=proxy LEARNER=true > 3/etc/mesoraft/master
+        on 3 join --agent=false $(token master)
+        plain() { curl -s --noproxy '*' -o /dev/null -w '%{http_code}' "$NET.$1" "${@:2}"; }
+        eventually 'plain 3:5050/state | grep 200'
+        test $(plain 3:5050/api/v1/scheduler -d {}) = 307
         on 1 init --agent=true
         eventually "mesoraft status 2>&1 | grep \"can read the cluster's keys\""
 
@@ -43,7 +50,7 @@ fn late_agents_are_awaited_and_a_forced_finish_locks_out_the_rest_for_good() -> 
         stop 1 master; start 1 master
         eventually has_agents 1
         test $(code 1:5050/state) = 401
-        test $(curl -s --noproxy '*' -o /dev/null -w '%{http_code}' $NET.1:5050/health) = 426
+        test $(plain 1:5050/health) = 426
 
         on 2 init --agent=false
         fails_with 'did not begin with these files' on 2 init --import=state.json"#])
