@@ -169,7 +169,20 @@ impl Port {
         Ok((endpoint, self.access.caller(endpoint.realm(), request).await?))
     }
 
+    /// Toil's executor logs `/state` before it subscribes, and exits at a `401`. It gets a state that reveals nothing.
+    async fn state_for_executor(&self, request: &HttpRequest) -> Option<HttpResponse> {
+        let applies = request.method == "GET"
+            && self.access.lacks_credential(request)
+            && matches!(self.routes.lookup(&request.path), Some((Endpoint::State, _)))
+            && self.firewall.reject(&self.routes, &request.path).is_none();
+        let question = applies.then(|| Question::StateForExecutor(request.peer.ip()))?;
+        Some(self.ask(&Rights::new(None, None), question).await).filter(|it| it.status == 200)
+    }
+
     async fn route(&self, request: HttpRequest) -> HttpResponse {
+        if let Some(response) = self.state_for_executor(&request).await {
+            return response;
+        }
         let (endpoint, caller) = match self.admit(&request).await {
             Ok(admitted) => admitted,
             Err(rejection) => return rejection,

@@ -6,7 +6,7 @@ use enrollment::{EXECUTOR_TOKENS_LABEL, Secrets};
 use libprocess::{Token, Upid};
 use proto::v1::FrameworkInfo;
 
-use super::{Book, Refusal};
+use super::{Book, ExecutorKind, Refusal};
 
 /// What a caller shows.
 #[derive(Clone, Copy, Debug)]
@@ -59,6 +59,13 @@ impl Book {
     pub(crate) fn may_be_driver(&self, framework: &str, executor: &str, source: IpAddr) -> bool {
         let run = self.frameworks.get(framework).and_then(|it| it.executors.get(executor));
         !(self.authenticates_executors && run.is_some_and(|it| it.is_exempt)) || self.is_own_address(source)
+    }
+
+    /// Whether a request from `source` may be that of an exempt executor that is starting.
+    pub(super) fn awaits_exempt_executor(&self, source: IpAddr) -> bool {
+        let mut runs = self.frameworks.values().flat_map(|it| it.executors.values());
+        self.is_own_address(source)
+            && runs.any(|it| it.kind == ExecutorKind::Custom && it.is_exempt && !it.is_subscribed)
     }
 
     fn is_own_address(&self, source: IpAddr) -> bool {

@@ -1,5 +1,7 @@
 //! Answers to questions about the agent's state: legacy `/state`, metrics, and the operator API's reads.
 
+use std::net::IpAddr;
+
 use authorization::{Action, Rights};
 use proto::v1::agent::{Call, Response, call, response};
 use proto::v1::{Resource, Task, TaskState};
@@ -15,6 +17,8 @@ pub(crate) enum Question {
     Sandboxes,
     /// Legacy `/state`.
     State,
+    /// The same, by an anonymous caller at this address that may be an executor.
+    StateForExecutor(IpAddr),
     /// A read of the operator API, and whether the answer is JSON.
     Operator(Box<Call>, bool),
 }
@@ -34,6 +38,10 @@ impl Book {
         match question {
             Question::Sandboxes => View::Json(json!(self.sandboxes_seen(rights))),
             Question::State => View::Json(self.state(rights)),
+            Question::StateForExecutor(source) if self.awaits_exempt_executor(*source) => {
+                View::Json(json!({"version": MESOS_VERSION, "frameworks": [], "completed_frameworks": []}))
+            }
+            Question::StateForExecutor(_) => View::Unsupported,
             Question::Operator(call, is_json) => match self.operator(call, rights) {
                 Some(response) => View::Operator(Box::new(response), *is_json),
                 None => View::Unsupported,

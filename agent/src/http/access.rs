@@ -106,6 +106,11 @@ impl Access {
         })
     }
 
+    /// Whether a read lacks any credential, and needs one.
+    pub(super) fn lacks_credential(&self, request: &HttpRequest) -> bool {
+        self.readonly && !request.headers.contains("Authorization")
+    }
+
     /// The proved principal; `None` in an open realm, whatever is sent. Errors: the `401`.
     fn principal(&self, realm: Realm, headers: &Headers) -> Result<Option<Arc<str>>, HttpResponse> {
         let (is_closed, name) = match realm {
