@@ -116,17 +116,13 @@ impl Create {
                 || (self.roles.is_none() && self.users.is_none() && self.executor_tokens.is_none()),
             "--roles, --users and --executor_tokens are for frameworks"
         );
-        let list = |given: Option<Vec<String>>, default: &str| given.map_or_else(|| vec![default.to_owned()], sorted);
         let mut token = with_defaults(match self.role {
             Kind::Agent => Role::Agent,
             Kind::Master => Role::Master,
             Kind::Operator => Role::Operator,
             Kind::Viewer => Role::Viewer,
             Kind::Monitor => Role::Monitor,
-            Kind::Framework => Role::Framework {
-                roles: list(self.roles, "*"),
-                users: list(self.users, "nobody"),
-            },
+            Kind::Framework => framework(self.roles.map(sorted), self.users.map(sorted)),
         });
         (token.principal, token.addresses) = (self.name.unwrap_or_default(), self.addresses);
         token.uses_left = self.uses.or(token.uses_left);
@@ -160,6 +156,21 @@ pub(super) fn sorted(names: Vec<String>) -> Vec<String> {
     let mut names = Vec::from_iter(names.into_iter().map(|name| name.trim().to_owned()));
     names.sort();
     names
+}
+
+/// With the defaults for what is not given.
+pub(super) fn framework(roles: Option<Vec<String>>, users: Option<Vec<String>>) -> Role {
+    Role::Framework {
+        roles: roles.unwrap_or_else(|| vec!["*".to_owned()]),
+        users: users.unwrap_or_else(|| vec!["nobody".to_owned()]),
+    }
+}
+
+/// A token for one identity of a client.
+pub(super) async fn create_for(masters: &Operator, principal: &str, role: Role) -> Result<JoinToken> {
+    let mut token = with_defaults(role);
+    principal.clone_into(&mut token.principal);
+    create(masters, token).await
 }
 
 fn with_defaults(role: Role) -> Token {

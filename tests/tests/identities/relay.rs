@@ -4,14 +4,14 @@ use anyhow::Result;
 use cluster_tests::site::Site;
 
 const HELPERS: &str = r#"
-    relay=$NET.2 lent=$(identity 2 master)/lent
+    relay=$NET.2
     # plain PATH OPTION...
     plain() { curl -sS --noproxy '*' --max-time 60 -o response -w '%{http_code}' "http://$relay:5050$1" "${@:2}"; }
     redirect() { plain /redirect -w '%{redirect_url}' "$@"; }
-    # store PORT SOURCE: prints the code of the creation of the node /PORT, or `closed`.
+    # store PORT SOURCE [TTL]: prints the code of the creation of the node /PORT or /ttl, or `closed`.
     store() { python3 - $relay "$@" <<'END'
 import socket, struct, sys
-host, port, source = sys.argv[1:]
+host, port, source, *ttl = sys.argv[1:]
 connection = socket.create_connection((host, int(port)), 60, (source, 0))
 def text(data): return struct.pack(">i", len(data)) + data
 def exchange(request):
@@ -20,7 +20,8 @@ def exchange(request):
 try:
     exchange(struct.pack(">iqiq", 0, 0, 10000, 0) + text(bytes(16)))
     acl = struct.pack(">ii", 1, 31) + text(b"world") + text(b"anyone")
-    reply = exchange(struct.pack(">ii", 1, 1) + text(b"/" + port.encode()) + text(b"state") + acl + bytes(4))
+    call, name, mode = (21, "ttl", struct.pack(">iq", 5, int(*ttl))) if ttl else (1, port, bytes(4))
+    reply = exchange(struct.pack(">ii", 1, call) + text(f"/{name}".encode()) + text(b"state") + acl + mode)
     print(struct.unpack_from(">iqi", reply)[2])
 except (ConnectionError, struct.error):
     print("closed")
@@ -44,14 +45,24 @@ fn a_relay_serves_plain_text_and_the_store_only_to_its_host() -> Result<()> {
         cp 1/etc/mesoraft/master voter
         fails_with '--relay is for a master' on 2 join --relay $(token agent)
         token master > token
+        mkdir -p 2/etc/mesoraft
+        echo MESOS_ZK_SWEEP_INTERVAL=1secs > 2/etc/mesoraft/master
         on 2 join --relay --token_file=token | grep -F "zk://$relay:2182/mesos"
         test ! -e $(identity 2 agent)
         mesoraft members list | grep "$relay:5150 *learner"
         serves_only_its_host
         cmp voter 1/etc/mesoraft/master
-        mesoraft zk sessions
-        test $(plain /state) = 401
 
+        # The leader has no store.
+        mesoraft zk sessions
+        test $(store 2181 127.0.0.1 1) = 0
+        eventually 'mesoraft zk ls / > nodes && absent ttl nodes'
+        mesoraft master --ip=$NET.8 --initial_cluster=1=$NET.8:5150 --work_dir=$PWD/8 --zk_port=2183 --zk_store 2>ensemble.log &
+        eventually "relay=$NET.8 store 2183 127.0.0.1 | grep -x 0"
+        mesoraft zk import zk://$NET.8:2183/2183
+        test $(mesoraft zk get /2183) = state
+
+        test $(plain /state) = 401
         test $(redirect) = http://$relay:5050/
         test $(redirect -H User-Agent:) = http://$NET.1:5050/
 
@@ -80,5 +91,52 @@ fn a_relay_serves_plain_text_and_the_store_only_to_its_host() -> Result<()> {
         for port in 2181 2182; do eventually "store $port $NET.9 | grep -x -- -102"; done
         absent MESOS_LEARNER 1/etc/mesoraft/master
         eventually mesoraft status"#;
+    Site::new()?.run(&[HELPERS, script].join("\n")).map(drop)
+}
+
+#[test]
+fn a_lent_identity_serves_only_local_schedulers_and_ends_with_the_relay() -> Result<()> {
+    let script = r#"
+        subscribe() {
+          local call='{"type": "SUBSCRIBE", "subscribe": {"framework_info": {"name": "f", "user": "nobody", "role": "web"}}}'
+          curl -sSN --noproxy '*' -H Content-Type:application/json -d "$call" http://$relay:5050/api/v1/scheduler
+        }
+        on 1 init --agent=false
+        token master > token
+        fails_with admin on 2 join --relay --lend=admin --token_file=token
+        on 2 join --relay --lend=toil --roles=web --token_file=token
+        (subscribe || true; touch ended) > events &
+        eventually grep SUBSCRIBED events
+        test $(plain /state) = 200
+        grep -F '"principal":"toil"' response
+
+        test $(code 2:5050/state --interface $NET.9) = 401
+        for header in X-Forwarded-For:10.0.0.9 Origin:http://page.test User-Agent:Mozilla/5.0 Authorization:x; do
+          test $(plain /state -H $header) = 401
+        done
+        test $(plain /api/v1 -H Content-Type:application/json -d '{"type": "GET_HEALTH"}') = 401
+        test $(plain /) = 401
+        test $(plain /flags) = 403
+
+        started=$(pid 2 master)
+        on 2 join --relay --lend=toil --roles=web,batch
+        mesoraft identities list | grep 'toil .*roles=batch,web'
+        on 2 join
+        mesoraft identities rotate
+        test $(pid 2 master) = $started
+        test ! -e ended
+
+        mesoraft identities revoke toil
+        eventually test -e ended
+        test $(plain /state) = 401
+        on 2 join --relay --lend=toil
+        test $(plain /state) = 200
+        on 2 join --relay --lend=other
+        mesoraft identities list | grep toil | absent joined -
+        on 2 join --relay --lend=
+        test $(plain /state) = 401
+        on 2 join --relay --lend=last
+        mesoraft leave --root=2 --yes
+        mesoraft identities list | grep framework | absent joined -"#;
     Site::new()?.run(&[HELPERS, script].join("\n")).map(drop)
 }

@@ -116,7 +116,7 @@ impl<C: Command> Run<'_, C> {
                     service.readdress(self.address)?;
                     service.save()?;
                 }
-                Step::DiscardIdentity(role) => machine.identity(role).discard()?,
+                Step::DiscardIdentity(role) => machine.service(role.clone())?.discard_identity()?,
                 Step::SetDataAside(role) => machine.service(role.clone())?.set_data_aside()?,
                 Step::Enroll => {
                     if let Err(error) = self.enroll(&plan.roles, session()?).await {
@@ -180,7 +180,19 @@ impl<C: Command> Run<'_, C> {
 }
 
 impl Service<'_> {
-    async fn await_readiness(&self, address: Ipv4Addr, deadline: Instant) -> Result<()> {
+    fn discard_identity(&mut self) -> Result<()> {
+        // On a clone, that is the original's.
+        if let Some(lent) = self.lent().bundle()? {
+            self.forget_lent()?;
+            say(&format!(
+                "this machine no longer holds the identity {} of {}; `mesoraft join --relay --lend` gives it another",
+                lent.identity.id, lent.identity.principal
+            ));
+        }
+        self.identity.discard()
+    }
+
+    pub(super) async fn await_readiness(&self, address: Ipv4Addr, deadline: Instant) -> Result<()> {
         let (masters, port) = (self.identity.operator(BRIEF_TIMEOUT)?, self.advertised_port()?);
         // Behind NAT, a machine may not reach the address in its certificate. Nothing secret is sent.
         let local = SocketAddrV4::new(self.listen_ip()?, self.port()?).to_string();

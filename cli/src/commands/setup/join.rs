@@ -11,6 +11,7 @@ use enrollment::{JoinToken, Role, Trust};
 use tokio::time::Instant;
 
 use super::converge::{Command, converge};
+use super::lending::Lending;
 use super::machine::Machine;
 use super::plan::{Flags, Source};
 use crate::flags::config_file;
@@ -38,6 +39,8 @@ pub(crate) struct Args {
     /// needs a master's token, and the machine gets a master's trust; a new one never votes, and runs no agent
     #[arg(long = "relay", conflicts_with = "spare")]
     relay: bool,
+    #[command(flatten)]
+    lending: Lending,
     #[command(flatten)]
     machine: Machine,
 }
@@ -76,7 +79,8 @@ pub(crate) fn main(mut args: Args) -> Result<ExitCode> {
             return join.into_directory(args.dir).await;
         }
         join.contacts.known = join.machine.known_masters()?;
-        converge(&join, &join.machine).await.map(drop)
+        let _lock = converge(&join, &join.machine).await?;
+        args.lending.converge(&join.machine).await
     })?;
     Ok(ExitCode::SUCCESS)
 }

@@ -158,6 +158,15 @@ async fn depart(machine: &Machine, roles: &[Role]) -> Result<()> {
         end_identity(&session, &agent).await?;
     }
     if let Some((admin, node_id)) = member {
+        let operator = machine.identity(&Role::Operator);
+        // Root's identity may have been revoked, which must not keep the machine from leaving.
+        if master.lent().has_identity()
+            && let Err(error) = async { master.revoke_lent(&operator.operator(CONNECT_TIMEOUT)?).await }.await
+        {
+            complain(&format!(
+                "warning: cannot revoke the identity that the relay lends ({error:#}); use `mesoraft identities revoke`"
+            ));
+        }
         remove_member(&admin, node_id).await?;
     }
     if roles.contains(&Role::Master) {

@@ -11,6 +11,7 @@ mod fleet;
 pub(crate) mod init;
 pub(crate) mod join;
 pub(crate) mod leave;
+mod lending;
 mod machine;
 mod plan;
 mod relay;

@@ -19,10 +19,12 @@ use crate::leadership::{SchedulerCall, stream_response, unavailable};
 /// On the SUBSCRIBE of a client that follows the leader itself.
 const DIRECT: &str = "Mesoraft-Direct";
 
-/// `None` for a client that follows the leader itself. mesoraft's agents and clients send no `User-Agent`, in any release.
+/// `None` for a client that follows the leader itself. mesoraft's agents and clients, in any release, send neither of these
+/// headers. Python's sends only the second.
 pub(crate) fn user_agent(request: &HttpRequest) -> Option<&str> {
     let headers = &request.headers;
-    headers.get("User-Agent").filter(|_| !headers.contains(DIRECT))
+    let unnamed = || headers.contains("Accept-Encoding").then_some("");
+    (headers.get("User-Agent").or_else(unnamed)).filter(|_| !headers.contains(DIRECT))
 }
 
 /// Whether `/redirect` names this master, because a scheduler may be asking before it subscribes. Load balancers and
