@@ -67,7 +67,11 @@ impl Framework {
 
     /// Starts a framework on any library; with a list of masters it turns to the first, whoever leads.
     pub fn start_on(library: Library, cluster: &Cluster, masters: &str, name: &str, options: &[&str]) -> Result<Self> {
-        let folder = cluster.folder();
+        Self::start_in(library, cluster.folder(), masters, name, options)
+    }
+
+    /// The same for any cluster. Its files go into `folder`.
+    pub fn start_in(library: Library, folder: &Path, masters: &str, name: &str, options: &[&str]) -> Result<Self> {
         let events = folder.join(format!("{name}.events"));
         let pids = folder.join(format!("{name}.pids"));
         std::fs::create_dir_all(&pids).with_context(|| format!("cannot create {}", pids.display()))?;

@@ -15,6 +15,8 @@ use cluster_tests::http;
 const COMPATIBILITY: &str = "docs/reference/compatibility.md";
 /// Commands whose flags are not those of `mesoraft`.
 const OTHER_PROGRAMS: [&str; 3] = ["cargo xtask bench ", "marathon ", "mesos-agent "];
+/// A variable of cassandra-mesos.
+const OTHER_SETTING: &str = "MESOS_AUTHENTICATE";
 /// The heading of a list of commands in a help.
 const COMMANDS: &str = "\nCommands:\n";
 
@@ -210,7 +212,8 @@ fn every_setting_of_the_operators_pages_exists() -> Result<()> {
     let everything = known.into_values().collect::<Vec<_>>().join("\n");
     for (path, page) in pages()?.iter().filter(|(path, _)| path.starts_with("docs/operating")) {
         let words = page.split(|c: char| !c.is_ascii_alphanumeric() && c != '_');
-        for flag in words.filter_map(|word| word.strip_prefix("MESOS_")) {
+        let ours = words.filter(|word| *word != OTHER_SETTING);
+        for flag in ours.filter_map(|word| word.strip_prefix("MESOS_")) {
             ensure!(
                 flag.is_empty() || has(&everything, &format!("--{}", flag.to_lowercase())),
                 "{path}: MESOS_{flag} is no setting"

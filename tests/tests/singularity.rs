@@ -14,7 +14,7 @@ use test_ports::free_port;
 const FRAMEWORK_ID: &str = "Singularity";
 
 /// JVM options: a quick start in little memory, and what libraries for Java 8 need on later versions.
-const JAVA_OPTIONS: [&str; 5] = [
+pub(crate) const JAVA_OPTIONS: [&str; 5] = [
     "-Xmx400m",
     "-XX:TieredStopAtLevel=1",
     "-XX:+UseSerialGC",
@@ -157,11 +157,15 @@ impl Singularity {
     }
 }
 
-fn java(cluster: &Cluster, name: &str, arguments: &[&str]) -> Result<Node> {
+pub(crate) fn class_path() -> Result<String> {
     let jars = framework::singularity()?;
     let jars = ["zookeeper-3.4.12.jar", "SingularityService-1.5.0-shaded.jar"].map(|jar| jars.join(jar));
-    let class_path = std::env::join_paths(jars)?;
-    let class_path = ["-cp", class_path.to_str().context("the class path is not UTF-8")?];
+    let class_path = std::env::join_paths(jars)?.into_string();
+    class_path.ok().context("the class path is not UTF-8")
+}
+
+fn java(cluster: &Cluster, name: &str, arguments: &[&str]) -> Result<Node> {
+    let class_path = ["-cp", &class_path()?];
     let words = [&JAVA_OPTIONS[..], &class_path, arguments].concat();
     let words = words.into_iter().map(str::to_owned).collect();
     let mut node = Node::new(name, "java", words, cluster.folder().join(format!("{name}.log")));

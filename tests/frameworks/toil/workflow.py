@@ -1,6 +1,7 @@
 """A Toil workflow that adds up squares. It is alone in its directory, all of which Toil sends to the workers."""
 
 import os
+import re
 import sys
 import time
 from pathlib import Path
@@ -14,7 +15,7 @@ def allow_only_loopback(event, arguments):
         host = arguments[0]
     else:
         return
-    if host != "127.0.0.1":
+    if not re.fullmatch(r"127(\.\d+){3}", str(host)):
         print(f"not the test cluster: {event}{arguments}", file=sys.stderr, flush=True)
         os._exit(70)
 

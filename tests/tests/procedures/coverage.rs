@@ -77,6 +77,8 @@ const BLOCKS: &[(&str, &str, usize, Coverage)] = &[
     ("relay.md", "Set it up", 1, Run(Test::ZooKeeper)),
     ("resources.md", "Quotas and weights", 1, Run(Test::Resources)),
     ("resources.md", "Reservations and volumes", 1, Run(Test::Resources)),
+    ("running-frameworks.md", "With a relay", 1, Run(Test::ZooKeeper)),
+    ("running-frameworks.md", "With a password", 1, Run(Test::ZooKeeper)),
     ("tasks.md", "Run a command", 1, Run(Test::Tasks)),
     ("tasks.md", "Inspect tasks", 1, Run(Test::Tasks)),
     ("tasks.md", "Use the HTTP API", 1, Run(Test::Tasks)),

@@ -1,4 +1,4 @@
-//! zookeeper-store.md, relay.md, and the ZooKeeper clients of finding-the-leader.md.
+//! zookeeper-store.md, relay.md, running-frameworks.md, and the ZooKeeper clients of finding-the-leader.md.
 //!
 //! Stand-ins: `mesoraft agent` for `mesos-agent`, another cluster's store for the ensemble, and the checkpointing
 //! framework for Marathon and Singularity. `cluster::zk_commands` and `singularity` run the real ones.
@@ -61,6 +61,17 @@ fn use_a_relay(site: &mut Site) -> Result<()> {
         site.checkpointing.subscriptions() == subscriptions,
         "the framework has noticed the failover"
     );
+
+    let page = section("running-frameworks.md", "With a relay")?;
+    let join = site.with_token("m1", &page.inline("mesoraft tokens")?, &page.block(0)?)?;
+    site.run_on("m4", &join)?;
+    site.run_on("m4", "curl -sSf --noproxy '*' http://10.0.0.4:5050/state")?;
+    site.run_on("m4", &section("running-frameworks.md", "With a password")?.block(0)?)?;
+    site.run_on(
+        "m4",
+        "curl -sSf --noproxy '*' -u batch:$(cat batch/password) http://10.0.0.4:5050/state",
+    )?;
+    site.relaunch(&AGENTS, Kept::All)?;
     site.wait_until_healthy().map(drop)
 }
 

@@ -1,5 +1,6 @@
 //! Clients that exit at any disconnection, behind a relay.
 
+mod installed;
 mod marathon;
 
 use anyhow::{Result, ensure};

@@ -63,8 +63,16 @@ const PROGRAMS: &[(&str, Install, Tests)] = &[
         node::install,
         &["clients::", "kubernetes_clusters::second_year::"],
     ),
-    ("MESORAFT_SINGULARITY", singularity::install, &["singularity::"]),
-    ("MESORAFT_TOIL_PYTHON", toil::install, &["clients::toil::"]),
+    (
+        "MESORAFT_SINGULARITY",
+        singularity::install,
+        &["relays::installed::", "singularity::"],
+    ),
+    (
+        "MESORAFT_TOIL_PYTHON",
+        toil::install,
+        &["clients::toil::", "relays::installed::"],
+    ),
     (
         "MESORAFT_ZOOKEEPER",
         zookeeper::install,
