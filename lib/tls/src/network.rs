@@ -128,7 +128,9 @@ impl TlsNetwork {
 
     fn is_local(&self, address: &str) -> bool {
         let (settings, peer) = (self.settings(), address.parse::<SocketAddr>());
-        !settings.support_downgrade && peer.is_ok_and(|it| settings.accepts_plain(it.ip()))
+        // The source of a peer at any loopback address, such as Debian's 127.0.1.1 for the host name.
+        let source = |ip: IpAddr| if ip.is_loopback() { [127, 0, 0, 1].into() } else { ip };
+        !settings.support_downgrade && peer.is_ok_and(|it| settings.accepts_plain(source(it.ip())))
     }
 
     /// What it was made with.

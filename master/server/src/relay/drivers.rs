@@ -100,8 +100,8 @@ pub(super) async fn serve(
 ) {
     let (exits, mut exited) = mpsc::channel(EXITED_QUEUED);
     let (mut is_stopping, mut confirmed_at) = (relay.is_stopping.subscribe(), relay.confirmed_at.subscribe());
-    let local = relay.settings.local.as_ref();
-    let seams = local.map_or_else(|| context.seams.clone(), |it| it.driver_seams(&context.seams));
+    let network = context.seams.network.with_local_plain_text();
+    let seams = (context.seams.clone()).with_network(network.unwrap_or_else(|| context.seams.network.clone()));
     let mut drivers = Drivers {
         links: Links::new(seams, context.pid.address, exits),
         // Random, so that it differs between members and runs. The zxid made from it must fit into 63 bits.

@@ -1,20 +1,13 @@
 //! `--relay_local`: the clients on the relay's own host, which need no TLS and may borrow an identity.
 
-use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
-use std::time::Duration;
 
 use credentials::{Credential, ExposeSecret, basic_authorization};
-use futures_util::future::BoxFuture;
 use libprocess::{Headers, HttpRequest, Message, Upid};
-use seams::{BoxStream, Listener, Network, Seams};
 
 use crate::actor::Context;
 use crate::config::MasterConfig;
-
-/// A driver without TLS normally closes the connection at once. This is for one that keeps waiting for a request line.
-const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Settings of `--relay_local`.
 #[derive(Clone, Debug, Default)]
@@ -65,18 +58,6 @@ impl LocalClients {
             is_valid: Box::new(move || verify().is_some()),
         })
     }
-
-    /// For the connections back to drivers. No other connection of the master may fall back to plain text.
-    pub(super) fn driver_seams(&self, seams: &Seams) -> Seams {
-        match seams.network.unencrypted() {
-            Some(plain) => seams.clone().with_network(Arc::new(DriverNetwork {
-                local: self.clone(),
-                secure: seams.network.clone(),
-                plain,
-            })),
-            None => seams.clone(),
-        }
-    }
 }
 
 /// The lent identity, as a driver has it.
@@ -84,46 +65,6 @@ pub(super) struct Loan {
     pub(super) principal: Arc<str>,
     /// False once the identity is revoked.
     pub(super) is_valid: Box<dyn Fn() -> bool + Send + Sync>,
-}
-
-/// Tries TLS first, since a local driver may have it.
-#[derive(Debug)]
-struct DriverNetwork {
-    local: LocalClients,
-    secure: Arc<dyn Network>,
-    plain: Arc<dyn Network>,
-}
-
-impl Network for DriverNetwork {
-    fn listen(&self, address: SocketAddr) -> BoxFuture<'_, io::Result<Box<dyn Listener>>> {
-        self.secure.listen(address)
-    }
-
-    fn connect<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<BoxStream>> {
-        let secure = self.secure.connect(address);
-        if !address
-            .parse()
-            .is_ok_and(|it: SocketAddr| self.local.may_listen_at(it.ip()))
-        {
-            return secure;
-        }
-        Box::pin(async move {
-            match tokio::time::timeout(HANDSHAKE_TIMEOUT, secure).await {
-                // It has TLS, with a certificate that is not accepted. Plain text would hide that cause.
-                Ok(Err(error)) if error.kind() == io::ErrorKind::InvalidData => Err(error),
-                Ok(Ok(stream)) => Ok(stream),
-                Ok(Err(_)) | Err(_) => self.plain.connect(address).await,
-            }
-        })
-    }
-
-    fn unencrypted(&self) -> Option<Arc<dyn Network>> {
-        Some(self.plain.clone())
-    }
-
-    fn tls_statistics(&self) -> Option<seams::TlsStatistics> {
-        self.secure.tls_statistics()
-    }
 }
 
 /// How a master's plain ZooKeeper ports treat a connection.
