@@ -105,6 +105,7 @@ fn a_lent_identity_serves_only_local_schedulers_and_ends_with_the_relay() -> Res
         token master > token
         fails_with admin on 2 join --relay --lend=admin --token_file=token
         on 2 join --relay --lend=toil --roles=web --token_file=token
+        mesoraft zk ls /
         (subscribe || true; touch ended) > events &
         eventually grep SUBSCRIBED events
         test $(plain /state) = 200

@@ -27,7 +27,6 @@ use crate::health::rejected_subscriptions::Applicant;
 use crate::leadership::peers::names;
 use crate::leadership::unavailable;
 use crate::relay;
-use crate::replication::agreement;
 use crate::security::authentication::Realm;
 use crate::security::migration::usage::Lack;
 
@@ -366,7 +365,7 @@ impl Edge {
             Route::Operation(endpoint) => operations::endpoint(&self.context, endpoint, request, caller).await,
             Route::ZkNodes | Route::ZkImport
                 if self.context.store.is_none()
-                    && let Some(relay) = agreement::store_relay(&self.context) =>
+                    && let Some(relay) = zookeeper::await_store_relay(&self.context).await =>
             {
                 // The relay audits it.
                 gateway::send(&self.web.client, &relay, &request).await.into()

@@ -1,10 +1,13 @@
 //! `/zookeeper/nodes` and `/zookeeper/import`, for `mesoraft zk`. Like a backup and a restore, they ignore the nodes' ACLs.
 
 use std::str::FromStr;
+use std::time::Duration;
 
 use libprocess::{HttpRequest, HttpResponse};
 use proto::limits::at_most;
+use seams::Peek;
 use serde_json::json;
+use tokio::time::{Instant, sleep};
 use zk_client::{ImportBatch, Mode, NodeBatch, Room};
 use zookeeper_server::{ImportError, Settings};
 use zookeeper_tree::{Acl, Allowance, Import, ImportedNode, Node, NodeKind, Tree};
@@ -15,11 +18,16 @@ use super::limits;
 use super::state::confirm_lead;
 use crate::actor::Context;
 use crate::actor::reply::Answer;
+use crate::replication::agreement;
 
 /// A response ends with the node that exceeds this.
 const BATCH_BYTES: usize = 2 << 20;
 /// Holds the largest node in Base64.
 const IMPORT_BYTES_MAX: usize = 5 << 20;
+
+/// A pause between two surveys, and a survey in which a member does not respond.
+const SURVEY_TIMEOUT: Duration = Duration::from_secs(5);
+const SURVEY_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Converts between the `Stat` of the tree and that of the client.
 macro_rules! stat {
@@ -46,6 +54,19 @@ pub(super) fn store_is_off() -> HttpResponse {
         409,
         "The ZooKeeper store is off: start a relay from `mesoraft join --relay`, or all masters with --zk_port and --zk_store",
     )
+}
+
+/// The relay that has the store, for a leader without one. The leader learns of it only with its next survey of the members.
+pub(super) async fn await_store_relay(context: &Context) -> Option<String> {
+    let deadline = Instant::now() + SURVEY_TIMEOUT;
+    let is_possible = context.published.load().registry.zookeeper().leader_path().is_some()
+        || !context.log.status().peek().learners.is_empty();
+    loop {
+        match agreement::store_relay(context) {
+            None if is_possible && Instant::now() < deadline => sleep(SURVEY_POLL_INTERVAL).await,
+            relay => return relay,
+        }
+    }
 }
 
 pub(super) fn child_path(parent: &str, name: &str) -> String {
