@@ -1,6 +1,7 @@
 //! `--relay_local`: the clients on the relay's own host, which need no TLS and may borrow an identity.
 
 use std::net::{IpAddr, SocketAddr};
+use std::panic::{RefUnwindSafe, UnwindSafe};
 use std::sync::Arc;
 
 use credentials::{Credential, ExposeSecret, basic_authorization};
@@ -20,6 +21,10 @@ pub struct LocalClients {
     /// `--relay_credential`: for those that present none.
     pub credential: Option<Credential>,
 }
+
+// `RelaySettings` was released with both. The trait object in `store` is never used: a local store has no TLS.
+impl UnwindSafe for LocalClients {}
+impl RefUnwindSafe for LocalClients {}
 
 impl LocalClients {
     pub(crate) fn includes(&self, peer: IpAddr) -> bool {
