@@ -1,10 +1,11 @@
 //! Where clients reach the voters. `/redirect` tells them, so that they follow the cluster when its masters are replaced.
 
 use std::collections::BTreeMap;
-use std::net::SocketAddrV4;
+use std::net::{Ipv4Addr, SocketAddrV4};
 use std::sync::Arc;
 
 use arc_swap::ArcSwap;
+use enrollment::Identity;
 use libprocess::Upid;
 use master_core::Registry;
 use seams::Peek;
@@ -53,11 +54,24 @@ impl MemberAddresses {
         }
     }
 
-    pub(crate) fn names(&self) -> Vec<String> {
-        self.0.load().values().flatten().map(|it| it.name.clone()).collect()
+    /// A move is committed to the master's identity seconds before that master is seen to report its new address. The holders
+    /// of identities keep this list, and may have no other way to the cluster.
+    pub(crate) fn names(&self, identity_of: impl Fn(u64, Ipv4Addr) -> Option<Arc<Identity>>) -> Vec<String> {
+        let name = |(node_id, member): (&u64, &Option<MemberAddress>)| {
+            let MemberAddress { name, address } = member.as_ref()?;
+            let known = [seams::address::host(name).to_owned(), address.ip().to_string()];
+            let moved =
+                identity_of(*node_id, *address.ip()).filter(|it| !known.iter().any(|host| it.hosts.contains(host)));
+            Some(
+                moved
+                    .and_then(|it| it.address)
+                    .map_or_else(|| name.clone(), |ip| format!("{ip}:{}", address.port())),
+            )
+        };
+        self.0.load().iter().filter_map(name).collect()
     }
 
-    pub(crate) fn has_ip(&self, ip: std::net::Ipv4Addr) -> bool {
+    pub(crate) fn has_ip(&self, ip: Ipv4Addr) -> bool {
         self.0.load().values().flatten().any(|it| *it.address.ip() == ip)
     }
 

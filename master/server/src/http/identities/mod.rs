@@ -189,7 +189,14 @@ impl Handler<'_> {
             .iter()
             .chain([&context.hostname])
             .map(|name| format!("{name}:{}", context.pid.address.port()));
-        trust.masters = names.chain(context.service.members.names()).collect();
+        let directory = self.directory();
+        let identity_of = |node_id, ip| {
+            let mut identities = directory.at(ip).chain(directory.identities());
+            identities
+                .find(|it| it.is_live() && it.node_id == Some(node_id))
+                .cloned()
+        };
+        trust.masters = names.chain(context.service.members.names(identity_of)).collect();
         trust.masters.sort();
         trust.masters.dedup();
         trust.cluster_uid.clone_from(&authority.cluster_uid);
