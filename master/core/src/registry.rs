@@ -29,6 +29,7 @@ mod invariants;
 mod leaderships;
 mod live_tasks;
 mod maintenance;
+mod minting;
 mod operation;
 mod pid;
 mod provider;

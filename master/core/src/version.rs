@@ -40,6 +40,7 @@ pub const FEATURES: &[Feature] = &[
     MACHINE_IDENTITIES,
     FRAMEWORK_IDENTITIES,
     MIGRATIONS,
+    UNIQUE_IDS,
 ];
 
 /// A new cluster begins with a snapshot of a former one: the command `RestoreState`, and the record that says so.
@@ -155,6 +156,12 @@ pub const FRAMEWORK_IDENTITIES: Feature = Feature {
 pub const MIGRATIONS: Feature = Feature {
     since: 19,
     name: "migrations from Apache Mesos",
+};
+
+/// The ids of new frameworks and agents do not follow from the state alone, which an older disk image would repeat.
+pub(crate) const UNIQUE_IDS: Feature = Feature {
+    since: 20,
+    name: "ids that are unique after a rollback",
 };
 
 /// The version up to which this program can do everything.

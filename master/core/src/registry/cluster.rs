@@ -9,10 +9,10 @@ use serde::{Deserialize, Serialize};
 use crate::encoded::Encoded;
 use crate::timestamp::Timestamp;
 
-/// Invariants: counters only grow, so that no id is ever given twice; `clock` only grows.
+/// Invariants: the counters and `clock` only grow.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Cluster {
-    /// UUID text, first part of every id minted here. `None` until the first leader was announced.
+    /// UUID text, which the ids that are minted here begin like. `None` until the first leader was announced.
     pub id: Option<Arc<str>>,
     /// Number of the next framework.
     pub next_framework: u64,

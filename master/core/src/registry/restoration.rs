@@ -19,8 +19,11 @@ use crate::registry::agent::RESTORED;
 use crate::registry::cluster::ClusterRecord;
 use crate::registry::record::Record;
 use crate::registry::snapshot::RecordReader;
-use crate::registry::{AgentRecord, Deactivation, Machine, Position, Registry, SnapshotError, UnreachableAgent};
+use crate::registry::{
+    AgentRecord, Deactivation, Machine, Position, Registry, SnapshotError, UnreachableAgent, minting,
+};
 use crate::timestamp::Timestamp;
+use crate::version::UNIQUE_IDS;
 
 /// Bytes of one part at about which the next one begins: one log entry.
 const PART_BYTES: usize = 1 << 20;
@@ -60,15 +63,6 @@ impl Restoration {
             ..Restoration::default()
         }
     }
-
-    /// Whether the former cluster has given this id.
-    fn has_given(&self, id: &str) -> bool {
-        let rest = self
-            .cluster_id
-            .as_deref()
-            .and_then(|cluster_id| id.strip_prefix(cluster_id));
-        rest.is_some_and(|rest| rest.starts_with('-'))
-    }
 }
 
 impl Registry {
@@ -97,17 +91,26 @@ impl Registry {
             && self.machines.iter().all(|(name, it)| !it.is_down || stays_down(name))
     }
 
+    /// Whether the former cluster has given this id.
+    fn is_former_id(&self, id: &str) -> bool {
+        let former = self.restoration().and_then(|it| it.cluster_id.as_deref());
+        let prefix = former.map(|it| if self.has(UNIQUE_IDS) { minting::prefix(it) } else { it });
+        prefix
+            .and_then(|it| id.strip_prefix(it))
+            .is_some_and(|rest| rest.starts_with('-'))
+    }
+
     /// Counts a framework that is about to become known.
     pub(crate) fn note_younger_framework(&mut self, id: &FrameworkId) {
-        self.note_younger(|restoration| {
-            restoration.younger_frameworks += u64::from(restoration.has_given(id.as_str()));
-        });
+        let is_former = self.is_former_id(id.as_str());
+        self.note_younger(|restoration| restoration.younger_frameworks += u64::from(is_former));
     }
 
     /// Counts an agent that speaks for the first time, and the tasks it brings along.
     pub(crate) fn note_younger_agent(&mut self, id: &AgentId, is_known: bool, tasks: u64) {
+        let is_former = self.is_former_id(id.as_str());
         self.note_younger(|restoration| {
-            if is_known || restoration.has_given(id.as_str()) {
+            if is_known || is_former {
                 restoration.younger_agents += u64::from(!is_known);
                 restoration.younger_tasks += tasks;
             }

@@ -41,9 +41,4 @@ impl Registry {
         self.note_leadership(Recovery::awaiting(self));
         Ok(Outcome::LeaderAnnounced { cluster_id })
     }
-
-    /// `<cluster id><separator><number>`: the counter only grows, so that no id is ever given twice.
-    pub(super) fn minted(&self, suffix: &str) -> String {
-        format!("{}-{suffix}", self.cluster().id.as_deref().unwrap_or_default())
-    }
 }

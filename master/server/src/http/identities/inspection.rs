@@ -66,12 +66,10 @@ impl Handler<'_> {
             .filter(|_| standing.state == State::Live)
             .or(predecessor.as_ref());
         if let Some(id) = &agent_id {
-            let restored = registry.restoration().and_then(|it| it.cluster_id.as_ref());
-            let mut lineage = registry.cluster().id.iter().chain(restored);
             standing.has_obsolete_data = registry.gone_agent(id).is_some();
             standing.is_recognized = standing.has_obsolete_data
                 || registry.last_record(id).is_some()
-                || lineage.any(|it| id.as_str().starts_with(&**it));
+                || registry.lineage().any(|it| id.as_str().starts_with(&it));
         }
         if let Some(State::Barred(Denial::Revoked)) = predecessor.as_ref().map(|it| self.state_of(it, token))
             && standing.state != State::Live
