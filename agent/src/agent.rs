@@ -153,6 +153,7 @@ impl Agent {
         let address = SocketAddr::from((config.ip, config.port));
         let masters = config.masters.join(",").parse::<MasterList>();
         let masters = masters.map_err(|error| AgentError::Config(ConfigError(format!("--master: {error}"))))?;
+        let masters = masters.with_lineage(&config.lineage, None);
         let port = Port::new(&config, &masters, layout.clone(), inputs_sender.clone(), &seams);
         let warnings = log_warnings(&config, &port, &seams);
         let (http, acls) = (port.access.known.clone(), port.access.acls.clone());
@@ -212,7 +213,7 @@ impl Agent {
             seams.clone(),
             book,
             links,
-            suspicion.clone(),
+            (masters.clone(), suspicion.clone()),
             (host, identity),
             authentication,
         );

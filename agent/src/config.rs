@@ -25,6 +25,8 @@ pub struct AgentConfig {
     /// `--master`: masters of the cluster as `host:port`, at least one; the others are learnt as far as they lead. Or one text, the
     /// `zk://` URL of the directory that names them.
     pub masters: Vec<String>,
+    /// If `masters` come from an identity: see [`MasterList::with_lineage`](client::MasterList::with_lineage).
+    pub lineage: Vec<String>,
     /// `--ip`: address to listen on; `0.0.0.0` needs `advertise_ip`.
     pub ip: Ipv4Addr,
     /// `--port`: port to listen on; 0 takes a free one.
@@ -150,6 +152,7 @@ impl AgentConfig {
     pub fn new(masters: Vec<String>, work_dir: PathBuf) -> Self {
         AgentConfig {
             masters,
+            lineage: Vec::new(),
             ip: Ipv4Addr::UNSPECIFIED,
             port: 5051,
             advertise_ip: None,

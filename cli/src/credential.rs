@@ -8,6 +8,7 @@ use credentials::Credential;
 use seams::Seams;
 
 use crate::flags::Declaration;
+use crate::identity::renewal::BRIEF_TIMEOUT;
 use crate::tls_flags::{self, ClientTlsFlags, TlsDir};
 
 const LOCAL_MASTER: &str = "127.0.0.1:5050";
@@ -30,7 +31,10 @@ impl CredentialFlag {
     pub(crate) fn for_masters(&self, masters: MasterList) -> anyhow::Result<MasterList> {
         let credential = self.credential.as_deref().map(Credential::read).transpose();
         let seams = tls_flags::secured(Seams::real(), self.tls.settings(masters.asks_for_tls())?)?;
-        let masters = masters.with_network(seams.network);
+        let lineage = self.tls.folder.identity().map(|it| it.lineage_for(&masters));
+        let masters = masters
+            .with_lineage(&lineage.unwrap_or_default(), Some(BRIEF_TIMEOUT))
+            .with_network(seams.network);
         Ok(masters.with_credential(credential.context("--credential")?))
     }
 

@@ -171,6 +171,14 @@ impl LeaderFinder {
             .collect()
     }
 
+    /// Why a search has not ended.
+    pub(crate) fn explain(&self) -> String {
+        match &*self.masters.cluster.ignored() {
+            Some(reason) => format!("no master reports a leader of this cluster: {reason}"),
+            None => "no master reports a leader".to_owned(),
+        }
+    }
+
     /// Remembers the address of a master that somebody was redirected to.
     pub(crate) fn learn(&self, address: &str) {
         self.book().learn(address, Origin::Redirect);
@@ -409,7 +417,7 @@ impl LeaderChanges {
         };
         let mut backoff = Backoff::new(self.finder.seams.clone());
         let mut since = Instant::now();
-        while self.counts_terms && self.term() > leader.term && since.elapsed() < STALE_LEADER_MAX {
+        while self.counts_terms && self.is_stale(&leader) && since.elapsed() < STALE_LEADER_MAX {
             // Somebody has not heard of the last change, or his answer was long on its way.
             sleep(backoff.next_pause()).await;
             let named = self.finder.search(None).await;
@@ -423,6 +431,10 @@ impl LeaderChanges {
     /// The term of the leader returned last, if it was said.
     pub fn term(&self) -> Option<u64> {
         self.current.as_ref()?.0.term
+    }
+
+    fn is_stale(&self, leader: &Named) -> bool {
+        (self.current.as_ref()).is_some_and(|(current, vigil)| current.term > leader.term && !vigil.is_obsolete())
     }
 
     fn settle(&mut self, leader: Named) -> String {

@@ -2,6 +2,7 @@
 //! shows them.
 
 use std::io;
+use std::net::SocketAddrV4;
 use std::str::FromStr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -107,6 +108,21 @@ impl MasterList {
     pub fn with_credential(mut self, credential: Option<Credential>) -> Self {
         self.credential = credential;
         self
+    }
+
+    /// The same masters, for a client whose identity says which cluster it belongs to; see [`enrollment::Trust::lineage`].
+    ///
+    /// It follows a restore of that cluster once no leader has responded for `restore_delay`, by default for 10 s.
+    #[must_use]
+    pub fn with_lineage(mut self, lineage: &[String], restore_delay: Option<Duration>) -> Self {
+        self.cluster = Arc::new(Cluster::of(lineage, restore_delay));
+        self
+    }
+
+    /// Whether the voters are known, and none has this address in its pid.
+    pub fn is_stranger(&self, address: SocketAddrV4) -> bool {
+        let membership = self.cluster.membership.peek();
+        membership.voters().next().is_some() && membership.voters().all(|it| it.address != address)
     }
 
     /// What is shown to the masters.

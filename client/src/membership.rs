@@ -63,6 +63,8 @@ pub(crate) struct Statement {
     lineage: Vec<String>,
     /// `None` if that master does not know the address.
     voters: BTreeMap<u64, Option<Member>>,
+    /// The master itself.
+    pub(crate) responder: Option<Member>,
 }
 
 impl Statement {
@@ -83,6 +85,7 @@ impl Statement {
                 .take(ENTRIES_MAX)
                 .filter_map(voter)
                 .collect(),
+            responder: None,
         }
     }
 
@@ -102,16 +105,42 @@ pub(crate) enum Origin {
     Remembered,
 }
 
+/// Why a master's response has to be ignored.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum Stranger {
+    #[error("does not identify its cluster")]
+    Anonymous,
+    #[error("belongs to cluster {theirs}, not to {own} (change --master to follow it)")]
+    Unrelated { theirs: String, own: String },
+    #[error("belongs to cluster {theirs}, which the restore {own} has replaced (change --master to follow it)")]
+    Replaced { theirs: String, own: String },
+    #[error("belongs to cluster {theirs}, a restore that is followed only once cluster {own} has no leader")]
+    Restore { theirs: String, own: String },
+}
+
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Membership {
     /// The ids that the cluster has had, oldest first.
     lineage: Vec<String>,
+    /// The one that it has now. Release 0.6.0 has not saved that, and may have returned to an earlier one.
+    current: Option<String>,
     voters: BTreeMap<u64, Member>,
     /// Former voters. The earliest are kept, because those are the ones that `--master` has.
     retired: Vec<Member>,
 }
 
 impl Membership {
+    /// Without any member. `lineage` is as in a [`Statement`].
+    pub(crate) fn of(lineage: &[String]) -> Membership {
+        let mut membership = Membership::default();
+        membership.learn(Statement::parse(&lineage.join(" "), ""));
+        membership
+    }
+
+    pub(crate) fn cluster_id(&self) -> Option<&str> {
+        self.current.as_deref()
+    }
+
     pub(crate) fn voters(&self) -> impl Iterator<Item = &Member> + Clone {
         self.voters.values()
     }
@@ -124,31 +153,51 @@ impl Membership {
         self.retired.iter().any(|it| it.is_at(endpoint)) && !self.voters().any(|it| it.is_at(endpoint))
     }
 
-    /// Learns from the response of `endpoint`. Errors: it is not of this cluster, and has to be ignored.
-    pub(crate) fn accept(&mut self, statement: Statement, endpoint: &str, origin: Origin) -> Result<(), String> {
-        let Some(theirs) = statement.lineage.first() else {
+    /// Learns from the response of `endpoint`. A restore may be a trial, so it is followed only if this cluster `is_lost`, or
+    /// cannot have a quorum.
+    pub(crate) fn accept(
+        &mut self,
+        statement: Statement,
+        endpoint: &str,
+        origin: Origin,
+        is_lost: bool,
+    ) -> Result<(), Stranger> {
+        let Some(theirs) = statement.lineage.first().cloned() else {
             return match origin {
                 Origin::Redirect => Ok(()),
                 Origin::Configured if !self.is_retired(endpoint) => Ok(()),
-                _ => Err("does not identify its cluster".to_owned()),
+                _ => Err(Stranger::Anonymous),
             };
         };
-        if let Some(own) = self.lineage.last()
-            && !statement.lineage.iter().any(|id| self.lineage.contains(id))
-        {
-            if origin != Origin::Configured || !self.is_replaced_by(&statement) {
-                return Err(format!(
-                    "belongs to cluster {theirs}, not to {own} (change --master to follow it)"
-                ));
+        match self.current.as_ref().or(self.lineage.last()).cloned() {
+            None => {}
+            Some(own) if self.lineage.contains(&theirs) => {
+                if self.current.is_some() && own != theirs {
+                    return Err(Stranger::Replaced { theirs, own });
+                }
             }
-            *self = Membership::default();
+            Some(own) if statement.lineage.iter().any(|id| self.lineage.contains(id)) => {
+                if !is_lost && !self.is_displaced_by(&statement, endpoint) {
+                    return Err(Stranger::Restore { theirs, own });
+                }
+            }
+            Some(own) => {
+                let is_rebuilt = self.voters.is_empty() || self.is_displaced_by(&statement, endpoint);
+                if origin != Origin::Configured || !is_rebuilt {
+                    return Err(Stranger::Unrelated { theirs, own });
+                }
+                *self = Membership::default();
+            }
         }
         self.learn(statement);
         Ok(())
     }
 
-    /// Whether the other cluster was rebuilt in place of this one, which then cannot have a quorum at its addresses.
-    fn is_replaced_by(&self, statement: &Statement) -> bool {
+    /// Whether the other cluster runs in place of this one, which then cannot have a quorum at its addresses. That it lists them
+    /// is not enough: so does an earlier cluster that has returned at its other addresses.
+    fn is_displaced_by(&self, statement: &Statement, endpoint: &str) -> bool {
+        let is_responder =
+            |own: &Member| own.is_at(endpoint) || statement.responder.iter().any(|it| it.shares_address_with(own));
         let is_taken = |own: &&Member| {
             statement
                 .voters
@@ -156,10 +205,11 @@ impl Membership {
                 .flatten()
                 .any(|it| it.shares_address_with(own))
         };
-        2 * self.voters().filter(is_taken).count() >= self.voters.len()
+        self.voters().any(is_responder) && 2 * self.voters().filter(is_taken).count() >= self.voters.len()
     }
 
     fn learn(&mut self, statement: Statement) {
+        self.current = statement.lineage.first().cloned();
         for id in statement.lineage.into_iter().rev() {
             if !self.lineage.contains(&id) {
                 self.lineage.push(id);
@@ -198,6 +248,10 @@ impl Membership {
             ..Membership::default()
         };
         membership.learn(Statement::parse(line("cluster:")?, line("voters:")?));
+        membership.current = match line("current:") {
+            Some(id) => Some(id.trim().to_owned()),
+            None => membership.current.filter(|_| membership.lineage.len() == 1),
+        };
         Some(membership)
     }
 }
@@ -207,6 +261,8 @@ impl fmt::Display for Membership {
         let lineage = Vec::from_iter(self.lineage.iter().rev().cloned()).join(" ");
         let voters = Vec::from_iter(self.voters.iter().map(|(id, member)| format!("{id} {member}"))).join(", ");
         let retired = Vec::from_iter(self.retired.iter().map(Member::to_string)).join(", ");
-        writeln!(formatter, "cluster: {lineage}\nvoters: {voters}\nretired: {retired}")
+        writeln!(formatter, "cluster: {lineage}\nvoters: {voters}\nretired: {retired}")?;
+        let restored = self.current.as_ref().filter(|_| self.lineage.len() > 1);
+        restored.map_or(Ok(()), |id| writeln!(formatter, "current: {id}"))
     }
 }

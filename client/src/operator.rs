@@ -285,7 +285,7 @@ impl Operator {
     async fn put(&self, first: Option<String>, question: &Question<'_>) -> Result<(String, Bytes), OperatorError> {
         let started = Instant::now();
         let deadline = started + self.limit;
-        let mut last = "no master reports a leader".to_owned();
+        let mut last = None;
         let mut backoff = Backoff::new(self.seams.clone());
         let mut is_chosen = first.is_some();
         let mut next = first.or_else(|| self.cached_leader());
@@ -308,11 +308,11 @@ impl Operator {
                     return result;
                 }
                 Attempt::ElseWhere(leader) => {
-                    last = format!("{master} redirects to {leader}");
+                    last = Some(format!("{master} redirects to {leader}"));
                     next = (lost.as_ref() != Some(&leader)).then_some(leader);
                 }
                 Attempt::Failed(reason) => {
-                    last = reason;
+                    last = Some(reason);
                     lost = Some(master);
                 }
             }
@@ -321,7 +321,7 @@ impl Operator {
         }
         Err(OperatorError::Unavailable {
             waited: started.elapsed(),
-            last,
+            last: last.unwrap_or_else(|| self.finder.explain()),
         })
     }
 

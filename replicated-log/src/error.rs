@@ -19,7 +19,7 @@ pub enum StartError {
     /// The data directory belongs to another cluster or node.
     #[error(
         "data directory {directory} belongs to {what} '{found}', this replica is configured as {what} '{configured}': \
-         correct the configuration or give the replica its own directory"
+         correct the configuration or give the replica its own directory, and keep this one"
     )]
     ForeignDirectory {
         /// The directory.
@@ -42,7 +42,7 @@ pub enum StartError {
     /// The data directory was written by another version of the program.
     #[error(
         "data directory {directory} has format {found}, this version reads format {expected}: start the version that \
-         wrote it, or remove member {node_id} from the cluster, empty the directory, and add the member again under a \
+         wrote it, or remove member {node_id} from the cluster, move the directory away, and add the member again under a \
          new id"
     )]
     OtherFormat {
@@ -58,7 +58,7 @@ pub enum StartError {
     /// The data directory is damaged.
     #[error(
         "data directory {directory} is damaged: {reason}. Do not edit it. If other members work, remove member \
-         {node_id} from the cluster, empty the directory, and add the member again under a new id; otherwise restore a \
+         {node_id} from the cluster, move the directory away, and add the member again under a new id; otherwise restore a \
          backup, or what `mesoraft snapshot save FILE --work_dir=DIR --salvage` can read"
     )]
     Damaged {
@@ -72,7 +72,8 @@ pub enum StartError {
     /// A member's directory is empty although it has voted or stored entries before.
     #[error(
         "the data directory of member {node_id} is empty, but peer {peer} knows it as a voter of cluster \
-         {cluster_id}: its vote and log are lost. To restore a backup, stop the other members first. Otherwise start \
+         {cluster_id}: its vote and log are lost. To restore a backup, stop the other members first, and save \
+         their state, which may be newer. Otherwise start \
          it without an initial state and, unless it repairs itself, remove member {node_id} from the cluster and add \
          it again under a new id"
     )]

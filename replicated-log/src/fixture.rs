@@ -136,6 +136,7 @@ pub(crate) async fn replica(delay: &Delay) -> (Raft, Arc<SnapshotStore>) {
         crate::Counters::default(),
         crate::membership::versions::Versions::default(),
         Default::default(),
+        Default::default(),
     );
     let options = openraft::Config {
         enable_elect: false,

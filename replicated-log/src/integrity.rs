@@ -27,6 +27,7 @@ use self::quarantine::Quarantine;
 use self::reverts::Reverts;
 use crate::NodeId;
 use crate::config::ReplicaConfig;
+use crate::membership::restore::Origin;
 use crate::network::proto;
 use crate::repair::Repair;
 use crate::repair::staging::PastRepairs;
@@ -101,6 +102,7 @@ pub(crate) struct Guard {
     /// Without hashes.
     summary: proto::Summary,
     hashes: Hashes,
+    origin: Origin,
     state: Mutex<State>,
     quarantine: watch::Sender<Option<Quarantine>>,
     scrub_requests: Notify,
@@ -108,7 +110,7 @@ pub(crate) struct Guard {
 }
 
 impl Guard {
-    pub(crate) fn new(config: &ReplicaConfig, data: Directory, repairs: PastRepairs) -> Guard {
+    pub(crate) fn new(config: &ReplicaConfig, data: Directory, repairs: PastRepairs, origin: Origin) -> Guard {
         Guard {
             node_id: config.node_id,
             repair: config.repair.clone(),
@@ -121,6 +123,7 @@ impl Guard {
                 ..Default::default()
             },
             hashes: Hashes::default(),
+            origin,
             state: Mutex::new(State {
                 repairs,
                 ..State::default()
@@ -141,6 +144,10 @@ impl Guard {
 
     pub(crate) fn hashes(&self) -> Hashes {
         self.hashes.clone()
+    }
+
+    pub(crate) fn origin(&self) -> &Origin {
+        &self.origin
     }
 
     pub(crate) fn reverts(&self) -> &Reverts {

@@ -44,6 +44,7 @@ pub use integrity::history::History;
 pub use log::ReplicatedLog;
 pub use log::health::Health;
 pub use log::roll_call::Presence;
+pub use membership::restore::Restore;
 pub use membership::versions::{Support, Survey};
 pub use network::tunnel::Tunnel;
 pub use proposals::batcher::COMMAND_BYTES_MAX;

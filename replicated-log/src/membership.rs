@@ -2,6 +2,7 @@
 
 pub(crate) mod changes;
 pub(crate) mod removed;
+pub(crate) mod restore;
 mod settings;
 pub(crate) mod start;
 pub(crate) mod versions;

@@ -158,7 +158,7 @@ impl Actor {
         if let Some(from) = &message.from {
             self.send(from, messages::PONG, self.condition());
         }
-        if self.is_registered && !message.from.as_ref().is_some_and(is_prober) {
+        if self.is_registered && !message.from.as_ref().is_some_and(is_prober) && !self.is_from_stranger(message) {
             self.ping_deadline = Some(Instant::now() + self.ping_timeout);
             if !ping.connected {
                 tracing::info!("the master considers this agent disconnected");

@@ -38,7 +38,10 @@ impl Actor {
                 self.links.send(crate::ACTOR_ID, from, messages::PONG, Bytes::new());
             }
             // A new leader has no token of this agent yet, and asks it to come back this way. Looking for the leader does no harm.
-            if self.is_registered && decode::<PingSlaveMessage>(message).is_some_and(|ping| !ping.connected) {
+            if self.is_registered
+                && !self.is_from_stranger(message)
+                && decode::<PingSlaveMessage>(message).is_some_and(|ping| !ping.connected)
+            {
                 self.recheck_at = Some(self.next_recheck.max(Instant::now()));
             }
             return false;
@@ -54,6 +57,12 @@ impl Actor {
             ..audit::Entry::default()
         });
         false
+    }
+
+    /// Whether a ping comes from a master of another cluster. One that a restore has replaced keeps asking its agents to return.
+    pub(super) fn is_from_stranger(&self, message: &Message) -> bool {
+        let is_leader = |sender: &Upid| self.leader.as_ref().is_some_and(|it| it.pid == *sender);
+        (message.from.as_ref()).is_some_and(|it| !is_leader(it) && self.masters.is_stranger(it.address))
     }
 
     /// Looks for the leader, if an unauthenticated ping has asked for that and it is due.

@@ -352,6 +352,10 @@ impl Args {
         let credential = self.credential.as_deref().map(Credential::read).transpose();
         let http_credentials = self.http_credentials.as_deref().map(Credentials::read).transpose();
         let mut config = AgentConfig::new(self.master.texts(), work_dir);
+        config.lineage = self
+            .identity()
+            .map(|it| it.lineage_for(&self.master))
+            .unwrap_or_default();
         let isolation = self.isolation.unwrap_or_default();
         isolation.warnings().for_each(|warning| tracing::warn!("{warning}"));
         config.tasks = self.tasks.into_settings(&isolation);

@@ -21,6 +21,9 @@ use crate::{private, tls_flags};
 const CLOCK_DIFFERENCE_MAX: u64 = 60 * SECOND;
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(10);
 
+/// The root that a token pins, with the unverified response that has it.
+type Found = (String, Trust);
+
 /// A verified connection to the cluster of a token or of an identity.
 pub(crate) struct Session {
     pub(crate) token: Option<JoinToken>,
@@ -39,6 +42,8 @@ pub(crate) struct Contacts {
     pub(crate) given: Vec<String>,
     /// What the machine has learned since an earlier join.
     pub(crate) known: Vec<String>,
+    /// Keeps it from returning to a cluster that its own has replaced.
+    pub(crate) lineage: Vec<String>,
 }
 
 pub(crate) fn deadline_after(limit: Duration) -> Result<Instant> {
@@ -52,8 +57,7 @@ impl Session {
         } else {
             &contacts.given
         };
-        let mut addresses = [&listed[..], &contacts.known].concat();
-        let (root, claimed) = find_root(&token, &addresses, deadline).await?;
+        let (root, claimed) = find_root(&token, listed, contacts, deadline).await?;
         // Before the verification, which a wrong clock would fail with a misleading message.
         let difference = claimed.now.abs_diff(now());
         ensure!(
@@ -69,9 +73,14 @@ impl Session {
             Some(tls::Settings::api(None, Some(file.path().to_owned()))),
         )?;
         let gateways = name_gateways(&contacts.given, &claimed.masters, &seams).await;
+        let mut addresses = [&listed[..], &contacts.known].concat();
         addresses.retain(|it| gateways.iter().all(|gateway| target(gateway) != it));
         addresses.extend(gateways.iter().cloned());
-        let masters = operator(&addresses, &seams, deadline)?;
+        let masters = operator(
+            parse(&addresses)?.with_lineage(&claimed.lineage, None),
+            &seams,
+            deadline,
+        );
         Ok(Session {
             trust: call(&masters, &Call::Trust, deadline).await??,
             token: Some(token),
@@ -91,7 +100,8 @@ impl Session {
             false => name_gateways(&contacts.given, &bundle.masters, &seams).await,
         };
         let addresses = [&gateways[..], &contacts.given, &contacts.known, &bundle.masters].concat();
-        let masters = operator(&addresses, &seams, deadline)?;
+        let masters = parse(&addresses)?.with_lineage(&contacts.lineage, Some(BRIEF_TIMEOUT));
+        let masters = operator(masters, &seams, deadline);
         let trust: Trust = call(&masters, &Call::Trust, deadline).await??;
         Ok(Session {
             gateways: gateways.into_iter().filter(|it| !trust.masters.contains(it)).collect(),
@@ -193,20 +203,22 @@ impl IdentityDir {
     }
 }
 
-fn operator(addresses: &[String], seams: &Seams, deadline: Instant) -> Result<Operator> {
-    let masters = addresses
-        .join(",")
-        .parse::<MasterList>()?
-        .with_network(seams.network.clone());
+fn parse(addresses: &[String]) -> Result<MasterList> {
+    Ok(addresses.join(",").parse()?)
+}
+
+fn operator(masters: MasterList, seams: &Seams, deadline: Instant) -> Operator {
+    let masters = masters.with_network(seams.network.clone());
     let limit = deadline
         .saturating_duration_since(Instant::now())
         .clamp(BRIEF_TIMEOUT, ATTEMPT_TIMEOUT);
-    Ok(Operator::new(&masters, Encoding::Json, seams.clone()).with_limit(limit))
+    Operator::new(&masters, Encoding::Json, seams.clone()).with_limit(limit)
 }
 
 /// Fetches the root that the token pins, without verification. Another cluster may respond at some of the addresses, so each
 /// is asked by itself.
-async fn find_root(token: &JoinToken, addresses: &[String], deadline: Instant) -> Result<(String, Trust)> {
+async fn find_root(token: &JoinToken, listed: &[String], contacts: &Contacts, deadline: Instant) -> Result<Found> {
+    let addresses = &[listed, &contacts.known].concat();
     let settings = tls::Settings {
         verify_server_cert: false,
         ..tls::Settings::api(None, None)
@@ -215,22 +227,53 @@ async fn find_root(token: &JoinToken, addresses: &[String], deadline: Instant) -
     let all = addresses.join(",");
     crate::ports::check_masters(&all.parse::<MasterList>()?.with_network(seams.network.clone())).await?;
     let ask = async |address: String| -> Result<Trust> {
-        Ok(call(&operator(&[address], seams, deadline)?, &Call::Trust, deadline).await??)
+        let master = parse(&[address])?.with_lineage(&contacts.lineage, Some(Duration::ZERO));
+        Ok(call(&operator(master, seams, deadline), &Call::Trust, deadline).await??)
     };
     let endpoints = seams::address::expand(&*seams.network, addresses).await;
     // A name that does not resolve yet is tried again.
     let endpoints = std::collections::BTreeSet::from_iter(endpoints.into_iter().chain(addresses.iter().cloned()));
-    let (mut responses, mut failure) = (FuturesUnordered::from_iter(endpoints.into_iter().map(ask)), None);
+    let (mut responses, mut failures) = (FuturesUnordered::from_iter(endpoints.into_iter().map(ask)), Vec::new());
+    let pinned = |trust: Trust| Some((token.pinned_root(&trust)?.clone(), trust));
     while let Some(response) = responses.next().await {
-        match response.map(|trust| Some((token.pinned_root(&trust)?.clone(), trust))) {
-            Ok(Some(found)) => return Ok(found),
+        match response.map(pinned) {
+            Ok(Some(first)) => {
+                let others = responses.take_until(sleep(BRIEF_TIMEOUT)).collect::<Vec<_>>().await;
+                let mut others = others.into_iter().flatten().filter_map(pinned);
+                return others.try_fold(first, |one, other| choose(one, other, listed, contacts));
+            }
             Ok(None) => {}
-            Err(error) => failure = Some(error),
+            Err(error) => failures.push(error),
         }
     }
+    // A master that was ignored says more than one that is silent.
+    let failure = failures.into_iter().max_by_key(|it| it.to_string().len());
     Err(failure.unwrap_or_else(|| {
         anyhow!("the token is for another cluster than the one at {all}: its authority has another fingerprint")
     }))
+}
+
+/// A restore has the same root as the cluster that it has replaced, and may be a trial. It is meant if it has all `listed`
+/// addresses. The other one may still list them all, so only `--master` chooses that.
+fn choose(one: Found, other: Found, listed: &[String], contacts: &Contacts) -> Result<Found> {
+    let (first, second) = (&one.1.lineage, &other.1.lineage);
+    // Release 0.6.0 does not identify its cluster.
+    if first == second || first.len().max(second.len()) < 2 {
+        return Ok(one);
+    }
+    let is_later = second.len() < 2 || first.get(1) == second.first();
+    let (restore, former) = if is_later { (one, other) } else { (other, one) };
+    let is_listed = |(_, trust): &Found| listed.iter().all(|it| trust.masters.contains(it));
+    if is_listed(&restore) {
+        return Ok(restore);
+    }
+    ensure!(
+        is_listed(&former) && !contacts.given.is_empty(),
+        "a cluster and its restore both respond, with the masters {} and {}; choose one with --master",
+        former.1.masters.join(","),
+        restore.1.masters.join(",")
+    );
+    Ok(former)
 }
 
 /// The given addresses that are not those of `masters`. A tunnel gets the name of the master behind it, as in `name@host:port`.

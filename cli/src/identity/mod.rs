@@ -179,6 +179,17 @@ impl IdentityDir {
         Some((master, bundle))
     }
 
+    /// Its cluster's, if `masters` are those that it lists. Others are the operator's choice, which always wins.
+    pub(crate) fn lineage_for(&self, masters: &MasterList) -> Vec<String> {
+        let is_listed = |bundle: &Bundle| {
+            let mut addresses = masters.addresses().iter();
+            addresses.len() > 0 && addresses.all(|it| bundle.masters.contains(it) || bundle.gateways.contains(it))
+        };
+        // The refresh reports a damaged file.
+        let bundle = self.bundle().ok().flatten();
+        bundle.filter(is_listed).map(|it| it.lineage).unwrap_or_default()
+    }
+
     /// For the Raft port.
     pub(crate) fn admin(&self) -> Result<Admin> {
         let settings = tls::Settings::raft(Port::Raft.identity(&self.path), Port::Raft.ca_file(&self.path));
@@ -199,6 +210,7 @@ impl IdentityDir {
             .concat()
             .join(",")
             .parse::<MasterList>()?
+            .with_lineage(&bundle.lineage, Some(limit / 2))
             .with_credential(Some(credential));
         Ok(Operator::new(
             &masters,

@@ -7,10 +7,10 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
 use client::Operator;
-use enrollment::{Bundle, Call, Change, Denial, Role};
+use enrollment::{Bundle, Call, Change, Denial, Identity, Role};
 use master_server::SecretsKeys;
 use recurring::RecurringBy;
-use seams::address::{is_port_name, port_name};
+use seams::address::{host, is_port_name, port_name};
 use tokio::sync::oneshot;
 
 use super::{IdentityDir, issuer, now, verify};
@@ -69,6 +69,11 @@ impl IdentityDir {
         if next.identity.generation < own.identity.generation {
             bail!("the masters were restored with an earlier authority; run `mesoraft join` with a new token");
         }
+        if own.lineage.first().is_some_and(|it| next.lineage.first() != Some(it)) && !self.may_follow(&own, &next) {
+            bail!(
+                "a restore has responded, of which this machine's master is not a member; to become one, run `mesoraft join` with a new token"
+            );
+        }
         let renews = own.certificates.is_some() && (is_due(&own) || is_outdated(&own, &next));
         if renews {
             next = masters
@@ -86,6 +91,22 @@ impl IdentityDir {
         } else {
             Duration::from_micros(next.interval)
         })
+    }
+
+    /// Whether the identity may turn to a restore. A master's, and root's beside it, stay with the cluster of that master's log,
+    /// which may only be waiting for its quorum.
+    fn may_follow(&self, own: &Bundle, restore: &Bundle) -> bool {
+        let is_voter = |master: &Identity| {
+            let address = master.node_id.and_then(|id| restore.voters.get(&id));
+            address.is_some_and(|address| master.hosts.iter().any(|it| it == host(address)))
+        };
+        match own.identity.role {
+            Role::Master => is_voter(&own.identity),
+            Role::Operator => self
+                .master_beside(own)
+                .is_none_or(|(_, master)| is_voter(&master.identity)),
+            _ => true,
+        }
     }
 
     /// Moves the identity to where its service is, unless the response to a refresh shows it there.
@@ -255,7 +276,7 @@ impl IdentityDir {
             return Ok(());
         };
         let mut next = own.clone();
-        (next.masters, next.voters) = (theirs.masters, theirs.voters);
+        (next.masters, next.voters, next.lineage) = (theirs.masters, theirs.voters, theirs.lineage);
         // Expired certificates cannot be installed again; the refresh replaces them.
         if is_due(&own) { Ok(()) } else { self.update(&own, &next) }
     }

@@ -9,9 +9,11 @@ use super::replica::Replica;
 #[derive(Clone, Debug, Default, Deserialize, Serialize)]
 #[serde(default)]
 pub(super) struct BeganWith {
-    taken_at: u64,
+    pub(super) taken_at: u64,
     term: u64,
     index: u64,
+    #[serde(skip_serializing)]
+    pub(super) restored_at: u64,
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     incomplete: bool,
     younger_frameworks: u64,

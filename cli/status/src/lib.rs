@@ -54,9 +54,11 @@ pub async fn look(masters: &MasterList, seams: &Seams) -> Report {
             replicas.extend(ask(&operator, seams, vec![leader]).await);
         }
     }
+    let strangers = split::separate(&mut replicas);
     let fleet = match leader(&replicas) {
         Some(leader) if leader.silent.is_none() || Quorum::of(Some(leader), &replicas).is_there() => {
-            let fleet = Fleet::ask(&operator.clone().with_limit(LEADER_TIMEOUT)).await;
+            let pinned = (!strangers.is_empty()).then_some(leader.address.as_str());
+            let fleet = Fleet::ask(&operator.clone().with_limit(LEADER_TIMEOUT), pinned).await;
             if let Err(Unseen::Failed(_)) = fleet {
                 // The leader may have lost its majority just before, and not have known it yet.
                 let addresses = replicas.iter().map(|replica| replica.address.clone()).collect();
@@ -69,7 +71,7 @@ pub async fn look(masters: &MasterList, seams: &Seams) -> Report {
         None => Err(Unseen::Failed("no leader is known".to_owned())),
     };
     let relayed = relayed(&operator.with_limit(LEADER_TIMEOUT), &replicas).await;
-    Report::new(replicas, fleet, named, relayed)
+    Report::new([replicas, strangers].concat(), fleet, named, relayed)
 }
 
 /// The health of the members as one master collects it, if some were not named or did not respond.

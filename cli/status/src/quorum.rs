@@ -19,7 +19,8 @@ pub(super) fn leader(replicas: &[Replica]) -> Option<&Replica> {
     leaders.max_by_key(|replica| replica.term)
 }
 
-/// Marks masters that run although they are no members any more, and says so.
+/// Marks masters that run although they have been removed, and says so. One that the leader merely does not list may be joining,
+/// or know more than a leader that runs from an older disk image.
 pub(super) fn mark_removed(leader: &Replica, replicas: &mut [Replica]) -> Vec<String> {
     let is_member = |node_id: &u64| leader.voters.contains_key(node_id) || leader.learners.contains_key(node_id);
     let mut sentences = Vec::new();
@@ -27,6 +28,13 @@ pub(super) fn mark_removed(leader: &Replica, replicas: &mut [Replica]) -> Vec<St
         .iter_mut()
         .filter(|replica| replica.node_id > 0 && !is_member(&replica.node_id))
     {
+        if leader.removed.as_ref().is_some_and(|it| !it.contains(&replica.node_id)) {
+            sentences.push(format!(
+                "master {} is running, but the leader does not know node {}. It may have writes that the leader lacks: keep its data",
+                replica.address, replica.node_id
+            ));
+            continue;
+        }
         replica.role = "removed".to_owned();
         replica.error = None;
         sentences.push(format!(

@@ -26,6 +26,7 @@ pub(super) struct RaftStatus {
     voters: BTreeMap<u64, String>,
     learners: BTreeMap<u64, String>,
     matched: BTreeMap<u64, Option<u64>>,
+    removed: Option<BTreeSet<u64>>,
     /// Masters of release 0.1.0 do not say it.
     silent: Option<BTreeSet<u64>>,
     disk_full: bool,
@@ -142,6 +143,12 @@ pub(super) struct Replica {
     /// Members that do not answer this replica, if it leads and says so.
     #[serde(skip)]
     pub(super) silent: Option<BTreeSet<u64>>,
+    /// Former members. Masters of release 0.1.0 do not say it.
+    #[serde(skip)]
+    pub(super) removed: Option<BTreeSet<u64>>,
+    /// It belongs to another cluster than the one that the report is about.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(super) other_cluster: bool,
 }
 
 impl Replica {
@@ -201,6 +208,8 @@ impl Replica {
             learners: status.learners,
             matched: status.matched,
             silent: status.silent,
+            removed: status.removed,
+            other_cluster: false,
         }
     }
 

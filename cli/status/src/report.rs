@@ -33,8 +33,13 @@ pub(super) struct Fleet {
 }
 
 impl Fleet {
-    pub(super) async fn ask(operator: &Operator) -> Result<Fleet, Unseen> {
-        match operator.get("/state-counts").await {
+    /// From that `leader`, or else from whichever one the operator finds.
+    pub(super) async fn ask(operator: &Operator, leader: Option<&str>) -> Result<Fleet, Unseen> {
+        let counts = match leader {
+            Some(leader) => operator.get_from(leader, "/state-counts").await,
+            None => operator.get("/state-counts").await,
+        };
+        match counts {
             Ok(body) => serde_json::from_slice(&body).map_err(|error| Unseen::Failed(error.to_string())),
             // Releases up to 0.5.0 lack the endpoint, and a firewall rule can disable it.
             Err(OperatorError::Refused { .. }) => Fleet::count_state(operator).await,
@@ -148,8 +153,9 @@ impl Report {
         named: Option<String>,
         relayed: Result<Vec<Member>, String>,
     ) -> Report {
-        let leader = leader(&replicas).cloned();
         let mut problems = split::problems(&replicas);
+        let strangers = split::separate(&mut replicas);
+        let leader = leader(&replicas).cloned();
         let mut notes = findings::warnings(&replicas);
         let others = relayed.as_deref().unwrap_or_default();
         if let Some(leader) = &leader {
@@ -220,7 +226,7 @@ impl Report {
             healthy_voters: assessment.ready as u64,
             failures_tolerated: assessment.failure_tolerance as u64,
             survives_leader_loss: assessment.survives_leader_loss,
-            replicas,
+            replicas: [replicas, strangers].concat(),
             fleet,
             problems: problems.iter().map(|line| line.text.clone()).collect(),
             notes: notes.iter().map(|line| line.text.clone()).collect(),
@@ -265,9 +271,10 @@ impl Report {
             lines.extend(fleet_lines(fleet));
             lines.push(version_line(&self.replicas, &fleet.version));
         }
-        let local_region = leader(&self.replicas).and_then(|leader| leader.local_region.as_deref());
+        let own = Vec::from_iter(self.replicas.iter().filter(|it| !it.other_cluster).cloned());
+        let local_region = leader(&own).and_then(|leader| leader.local_region.as_deref());
         lines.extend(local_region.map(|region| format!("region    {} is local", shown(region))));
-        lines.extend(upgrade::line(&self.replicas, self.leader.as_deref()));
+        lines.extend(upgrade::line(&own, self.leader.as_deref()));
         lines.extend(began_with::line(&self.replicas, self.leader.as_deref()));
         lines.push(String::new());
         let mut head = [
@@ -313,10 +320,10 @@ fn complete(replicas: &mut Vec<Replica>, leader: &Replica, relayed: &[Member]) {
 fn replica_row(replica: &Replica, leader: Option<&String>) -> Vec<String> {
     let is_leader = Some(&replica.address) == leader;
     // A second one that calls itself leader has been deposed and does not know it yet.
-    let role = if replica.role == "leader" && !is_leader {
-        "deposed"
-    } else {
-        &replica.role
+    let role = match &*replica.role {
+        role if replica.other_cluster => format!("{role} of another cluster"),
+        "leader" if !is_leader => "deposed".to_owned(),
+        role => role.to_owned(),
     };
     let number = |known: bool, number: u64| if known { number.to_string() } else { "-".to_owned() };
     let answers = replica.state_hash.is_some();
@@ -324,7 +331,7 @@ fn replica_row(replica: &Replica, leader: Option<&String>) -> Vec<String> {
     vec![
         replica.address.clone(),
         number(replica.node_id > 0, replica.node_id),
-        role.to_owned(),
+        role,
         number(answers, replica.term),
         number(replica.node_id > 0, replica.last_log_index),
         number(answers, replica.applied_index),

@@ -1,6 +1,7 @@
 //! Whether the masters that respond are one cluster, with one history and one leader. They may not know of each other.
 
 use master_server::health::Topic;
+use pages::terminal::time;
 use replicated_log::History;
 
 use super::findings::Line;
@@ -26,10 +27,40 @@ fn conflict(one: &Replica, other: &Replica) -> Option<Line> {
     ))
 }
 
+/// Removes the masters of all clusters but one, and returns them. That one has a leader if any has, and is the latest restore.
+pub(super) fn separate(replicas: &mut Vec<Replica>) -> Vec<Replica> {
+    let rank = |it: &&Replica| {
+        (
+            it.leads(),
+            it.began_with.as_ref().map(|it| it.restored_at),
+            it.last_log_index,
+        )
+    };
+    let chosen = replicas.iter().filter(|it| it.cluster_id.is_some()).max_by_key(rank);
+    let chosen = chosen.and_then(|it| it.cluster_id.clone());
+    let mut others = Vec::from_iter(replicas.extract_if(.., |it| it.cluster_id.is_some() && it.cluster_id != chosen));
+    others.iter_mut().for_each(|it| it.other_cluster = true);
+    others
+}
+
 fn clusters(one: &Replica, other: &Replica) -> Option<String> {
-    let (first, second) = one.cluster_id.as_ref().zip(other.cluster_id.as_ref())?;
-    (first != second)
-        .then(|| format!("belong to different clusters, {first} and {second}: stop the masters of the wrong one"))
+    let describe = |replica: &Replica| {
+        let restore = replica.began_with.as_ref().map(|it| {
+            format!(
+                "restored at {} from a snapshot as of {}, ",
+                time(it.restored_at),
+                time(it.taken_at)
+            )
+        });
+        let (id, entries) = (replica.cluster_id.as_ref()?, replica.last_log_index);
+        Some(format!("{id} ({}{entries} log entries)", restore.unwrap_or_default()))
+    };
+    let (first, second) = describe(one)
+        .zip(describe(other))
+        .filter(|_| one.cluster_id != other.cluster_id)?;
+    Some(format!(
+        "belong to different clusters, {first} and {second}. Each may have data that the other lacks: save both before you choose"
+    ))
 }
 
 fn histories(one: &Replica, other: &Replica) -> Option<String> {
@@ -72,6 +103,22 @@ mod tests {
             "voters": {node_id.to_string(): "raft"}, "history": {"start": 0, "committed": 9, "end": 9, "spans": spans},
         });
         Replica::read(format!("m{node_id}"), serde_json::from_value(status).unwrap())
+    }
+
+    #[test]
+    fn no_master_is_dismissed_that_the_leader_has_not_removed() {
+        for cluster_id in ["a", "b"] {
+            let mut leader = master(1, "leader", "a", 7);
+            leader.removed = Some([2].into());
+            let replicas = vec![leader, master(3, "follower", cluster_id, 7)];
+            let report = Report::new(replicas, Ok(Fleet::default()), None, Ok(Vec::new()));
+            let findings = report.findings().join("\n");
+            assert!(
+                findings.contains(" lacks: ") && !findings.contains("stop"),
+                "{findings}"
+            );
+            assert_eq!((report.voters, &*report.replicas[1].role), (1, "follower"));
+        }
     }
 
     #[test]

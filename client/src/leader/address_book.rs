@@ -49,6 +49,8 @@ pub(super) enum Contact {
     Leaderless,
     Failed,
     OtherCluster,
+    /// It belongs to a restore that is not followed yet.
+    Restore,
 }
 
 #[derive(Debug, Default)]
@@ -128,7 +130,8 @@ impl AddressBook {
     /// Whether requests other than the question who leads may go there.
     pub(super) fn is_of_cluster(&self, endpoint: &str) -> bool {
         let is_retired = self.cluster.membership.peek().is_retired(endpoint);
-        self.responds(endpoint) || !(is_retired || self.contact(endpoint) == Contact::OtherCluster)
+        self.responds(endpoint)
+            || !(is_retired || matches!(self.contact(endpoint), Contact::OtherCluster | Contact::Restore))
     }
 
     fn descriptions(&self) -> impl Iterator<Item = &Description> + Clone {
@@ -169,7 +172,12 @@ impl AddressBook {
     pub(super) fn endpoints(&self) -> Vec<String> {
         let mut chosen: Vec<String> = Vec::new();
         for candidate in self.candidates() {
-            let may_work = |it: &str| !matches!(self.contact(it), Contact::Failed | Contact::OtherCluster);
+            let may_work = |it: &str| {
+                !matches!(
+                    self.contact(it),
+                    Contact::Failed | Contact::OtherCluster | Contact::Restore
+                )
+            };
             if !chosen
                 .iter()
                 .any(|it| *it == candidate || (may_work(it) && self.are_same(it, &candidate)))
@@ -188,7 +196,7 @@ impl AddressBook {
 
     /// Returns false if the last probe of this address is too recent.
     pub(super) fn begin_probe(&mut self, endpoint: &str) -> bool {
-        let interval = match self.is_of_cluster(endpoint) {
+        let interval = match self.is_of_cluster(endpoint) || self.contact(endpoint) == Contact::Restore {
             true => PROBE_INTERVAL,
             false => RETIRED_PROBE_INTERVAL,
         };

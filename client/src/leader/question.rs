@@ -11,7 +11,7 @@ use super::address_book::{Contact, Description};
 use super::{ASK_TIMEOUT, LeaderFinder, Named};
 use crate::cluster::Path;
 use crate::http::{Http, HttpError, redirect_target};
-use crate::membership::{Member, Origin, Statement};
+use crate::membership::{Member, Origin, Statement, Stranger};
 
 /// The Raft term in which the named master leads; Apache Mesos does not say it.
 const TERM: &str = "mesoraft-term";
@@ -29,7 +29,9 @@ const DIRECT_PATH_RETRY: Duration = Duration::from_secs(30);
 
 fn statement(response: &Response) -> Statement {
     let header = |name| response.headers.get(name).unwrap_or_default();
-    Statement::parse(header(LINEAGE), header(MEMBERS))
+    let mut statement = Statement::parse(header(LINEAGE), header(MEMBERS));
+    statement.responder = Member::parse(header(MASTER));
+    statement
 }
 
 impl LeaderFinder {
@@ -58,7 +60,10 @@ impl LeaderFinder {
         let (statement, origin) = (statement(&response), self.book().origin(endpoint));
         let can_forward = !statement.is_empty();
         let accepted = self.masters.cluster.accept(statement, endpoint, origin);
-        accepted.map_err(|reason| fail(Contact::OtherCluster, &reason))?;
+        accepted.map_err(|stranger| match stranger {
+            Stranger::Restore { .. } => fail(Contact::Restore, &stranger.to_string()),
+            _ => fail(Contact::OtherCluster, &stranger.to_string()),
+        })?;
 
         let description = response.headers.get(MASTER).and_then(Description::parse);
         let responder = description.as_ref().map(|it| it.member.clone());

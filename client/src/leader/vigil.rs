@@ -23,6 +23,8 @@ const CONFIRM_TIMEOUT: Duration = Duration::from_millis(300);
 pub(crate) struct Vigil {
     finder: LeaderFinder,
     leader: String,
+    /// The leader's.
+    cluster_id: Option<String>,
     /// Term in which it is known to lead.
     term: Option<u64>,
     /// Whether the same master in a later term is another leader.
@@ -40,6 +42,7 @@ impl Vigil {
         Vigil {
             finder: finder.clone(),
             leader: leader.to_owned(),
+            cluster_id: finder.masters.cluster.id(),
             term: found.and_then(|found| found.term),
             counts_terms: false,
             turn: 0,
@@ -54,6 +57,11 @@ impl Vigil {
             counts_terms: true,
             ..self
         }
+    }
+
+    /// Whether the client has meanwhile turned to a restore, whose terms begin again.
+    pub(super) fn is_obsolete(&self) -> bool {
+        self.cluster_id.is_some() && self.cluster_id != self.finder.masters.cluster.id()
     }
 
     /// Waits until another master leads; returns its `host:port`.
@@ -135,6 +143,7 @@ impl Vigil {
         };
         let other = by_itself.ok().filter(|by_itself| by_itself.address == named.address)?;
         let is_later = match self.term {
+            _ if self.is_obsolete() => true,
             Some(term) if other.term > Some(term) => true,
             // Terms restart with a restore, so the present leader's own word counts too. Its silence does not.
             Some(_) if other.term.is_some() => {

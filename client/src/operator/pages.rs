@@ -79,7 +79,7 @@ impl Operator {
         let found = timeout(self.limit, self.finder.find(None)).await;
         let leader = found.map_err(|_| OperatorError::Unavailable {
             waited: self.limit,
-            last: "no master reports a leader".to_owned(),
+            last: self.finder.explain(),
         })?;
         Download::request(&self.http, &leader, request.header("Accept", "application/json")).await
     }

@@ -13,11 +13,11 @@ impl Operator {
     pub async fn request(&self, request: Request) -> Result<Download, OperatorError> {
         let (deadline, is_read) = (Instant::now() + self.limit, request.method == "GET");
         let (mut backoff, mut lost) = (Backoff::new(self.seams.clone()), None);
-        let mut last = "no master reports a leader".to_owned();
+        let mut last = None;
         while Instant::now() < deadline
             && let Ok(leader) = timeout_at(deadline, self.finder.find(lost.as_deref())).await
         {
-            last = match Download::request(&self.http, &leader, request.clone()).await {
+            let failure = match Download::request(&self.http, &leader, request.clone()).await {
                 // The leader itself responds to `/redirect` with a redirect.
                 Err(OperatorError::Refused { status: 307, text, .. }) if !request.path.contains(OPEN_PATH) => text,
                 Err(OperatorError::Refused { status: 503, text, .. }) if is_read || is_without_effect(&text) => text,
@@ -25,10 +25,10 @@ impl Operator {
                 Err(OperatorError::Unavailable { last, .. }) => last,
                 outcome => return outcome,
             };
-            lost = Some(leader);
+            (last, lost) = (Some(failure), Some(leader));
             sleep(backoff.next_pause()).await;
         }
-        let waited = self.limit;
+        let (waited, last) = (self.limit, last.unwrap_or_else(|| self.finder.explain()));
         Err(OperatorError::Unavailable { waited, last })
     }
 

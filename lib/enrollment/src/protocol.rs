@@ -176,6 +176,10 @@ pub struct Trust {
     pub masters: Vec<String>,
     /// The leader's clock.
     pub now: u64,
+    /// Tells the cluster from its restores, which have the same authority: its id, then that of the cluster that it has replaced.
+    /// Empty from release 0.6.0.
+    #[serde(default)]
+    pub lineage: Vec<String>,
 }
 
 /// The request of one machine or client.
@@ -266,6 +270,9 @@ pub struct Bundle {
     /// The tunnels or load balancers through which a client reaches the masters. The holder sets them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub gateways: Vec<String>,
+    /// See [`Trust::lineage`].
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub lineage: Vec<String>,
 }
 
 impl Bundle {

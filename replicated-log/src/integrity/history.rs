@@ -34,9 +34,8 @@ pub struct History {
 
 impl History {
     /// What an operator does about a [divergence](History::divergence).
-    pub const REMEDY: &str = "Stop a master of each history, and save its state with `mesoraft snapshot save FILE \
-        --work_dir=DIR`. Then empty the directories of the history that you abandon, or restore all masters from the file \
-        that you keep";
+    pub const REMEDY: &str = "Delete nothing. Save both histories, each with `mesoraft snapshot save FILE --work_dir=DIR` on \
+        a stopped master that has it. Then restore all masters from the file that you choose";
 
     /// Knows nothing of the entries up to this committed one, as after a snapshot of release 0.5.0 or earlier.
     pub(crate) fn after(last: Option<LogId>) -> History {

@@ -29,6 +29,25 @@ impl<S: StateMachine> ReplicatedLog<S> {
         self.with_hint(remove(&self.0.raft, &self.0.peers, node_id).await)
     }
 
+    /// Describes the members of another cluster that are calling this replica, because they expect one of their own at its address.
+    pub fn other_cluster(&self) -> Option<String> {
+        let own = self.0.store.cluster()?.id;
+        let callers = self.0.peers.callers().recent();
+        let other = callers
+            .iter()
+            .find_map(|(_, cluster)| cluster.filter(|it| *it != own))?;
+        let addresses = Vec::from_iter(callers.iter().filter(|it| it.1 == Some(other)).map(|it| it.0.as_str()));
+        let note = if self.0.peers.guard().origin().is_restore() {
+            " (a restore)"
+        } else {
+            ""
+        };
+        Some(format!(
+            "this member and its callers at {} belong to different clusters, {own}{note} and {other}",
+            addresses.join(", ")
+        ))
+    }
+
     /// The core does not always name the leader that it named before.
     fn with_hint(&self, result: Result<(), MembershipError>) -> Result<(), MembershipError> {
         match result {

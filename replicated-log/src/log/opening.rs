@@ -12,6 +12,7 @@ use crate::autopilot::controls::ControlStore;
 use crate::config::ReplicaConfig;
 use crate::error::StartError;
 use crate::integrity::quarantine::Quarantine;
+use crate::membership::restore::{self, Origin};
 use crate::membership::start::decision::{Decision, Situation, Stored};
 use crate::network::proto::Controls;
 use crate::raft::erased::ViewFormat;
@@ -37,6 +38,7 @@ pub(super) struct Opened {
     pub(crate) store: LogStore,
     pub(super) snapshots: Arc<SnapshotStore>,
     pub(super) repairs: PastRepairs,
+    pub(super) origin: Origin,
 }
 
 /// Opens the data directory, after repairing it if that is needed and allowed.
@@ -103,13 +105,20 @@ fn open_directory(data: &Directory, node: &NodeRecord, format: ViewFormat) -> Re
         return Err(OpenError::Damaged(cause.reason().to_owned()));
     }
     let check = |recovered: &Recovered| -> Result<_, OpenError> {
+        let marked = restore::marked_cluster(data)?;
+        if marked.is_some() && recovered.cluster.is_none() {
+            return Err(OpenError::Damaged(
+                "it belongs to a restored cluster, but has no log".into(),
+            ));
+        }
+        let origin = Origin::new(marked.is_some() && marked == recovered.cluster.as_ref().map(|it| it.id));
         let snapshots = SnapshotStore::open(data.child(SNAPSHOTS))?;
         check_snapshot(recovered, snapshots.current().and_then(|(meta, _)| meta.last_log_id))?;
         snapshots.load(format)?;
         staging::discard(data)?;
-        Ok((Arc::new(snapshots), PastRepairs::read(data)?))
+        Ok((Arc::new(snapshots), PastRepairs::read(data)?, origin))
     };
-    let ((snapshots, repairs), store) = if data.mount().is_some() {
+    let ((snapshots, repairs, origin), store) = if data.mount().is_some() {
         let (disk, recovered) = LogDisk::<ModelTrees>::open(&log, node)?;
         (check(&recovered)?, LogStore::in_task(recovered, disk))
     } else {
@@ -121,6 +130,7 @@ fn open_directory(data: &Directory, node: &NodeRecord, format: ViewFormat) -> Re
         store,
         snapshots,
         repairs,
+        origin,
     })
 }
 
@@ -146,6 +156,9 @@ fn assess(data: &Directory, node: &NodeRecord, format: ViewFormat, reason: Strin
         // The next start asks the members again, in case the operator has decided to begin a new cluster.
         Quarantine::lift(&directory)?;
     }
+    let restored = restore::marked_cluster(data)?;
+    // A log that has vanished looks like a new one.
+    log.is_exact &= log.cluster.is_some() || restored.is_none();
     if quarantine.is_some() {
         log.cluster = std::mem::take(&mut log).cluster;
     } else if log.is_exact {
@@ -158,6 +171,7 @@ fn assess(data: &Directory, node: &NodeRecord, format: ViewFormat, reason: Strin
         history,
         log,
         is_empty,
+        restored,
         needs_operator: matches!(quarantine, Some(Quarantine::Conflict(_))),
     })
 }

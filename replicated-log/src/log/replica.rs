@@ -81,7 +81,7 @@ impl Replica {
 
         let stop = CancellationToken::new();
         let running = TaskTracker::new();
-        let guard = Guard::new(&config, opened.data, opened.repairs);
+        let guard = Guard::new(&config, opened.data, opened.repairs, opened.origin);
         let peers = Peers::new(
             &config,
             seams.clone(),
@@ -104,6 +104,7 @@ impl Replica {
             counters,
             peers.versions().clone(),
             peers.guard().hashes(),
+            peers.guard().origin().clone(),
         );
         let raft = Raft::new(
             config.node_id,
@@ -208,6 +209,8 @@ impl Replica {
         self.keep(start::run(context.clone()));
         self.keep(autopilot::run(context.clone()));
         self.keep(peers.controls().clone().persist());
+        let (origin, data) = (peers.guard().origin().clone(), peers.guard().data().clone());
+        self.keep(origin.persist(data, status.clone()).map(drop));
         if let Some(data_dir) = self.config.data_dir.clone() {
             let peers = peers.clone();
             self.keep(async move { peers.endings().persist(data_dir).await });

@@ -168,7 +168,7 @@ async fn addresses(context: &Context) -> BTreeSet<String> {
     let others = others.map(|(_, address)| address.to_owned());
     others
         .chain(contacts)
-        .chain(context.peers.callers().addresses())
+        .chain(context.peers.callers().recent().into_iter().map(|it| it.0))
         .collect()
 }
 
@@ -191,6 +191,7 @@ async fn decide(context: &Context) -> Result<Decision, StartError> {
     let stored = match store.cluster() {
         Some(cluster) => Stored::Member {
             cluster_id: cluster.id.to_string(),
+            is_restore: context.peers.guard().origin().is_restore(),
             last: store.last_log_id(),
             alone_since: context.peers.membership().log_id().filter(|_| is_only_voter(context)),
         },

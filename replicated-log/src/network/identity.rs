@@ -1,8 +1,9 @@
 //! Who may talk to whom: every call between replicas names the caller's cluster and the node that is meant.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
 
+use recurring::RecurringBy;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tonic::metadata::{MetadataMap, MetadataValue};
@@ -23,15 +24,24 @@ pub(super) const INCARNATION: &str = "incarnation-bin";
 
 /// How many calls were refused. Clones count together.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Refusals(Arc<AtomicU64>);
+pub(crate) struct Refusals {
+    count: Arc<AtomicU64>,
+    /// By reason. A cluster that a restore has replaced calls many times a second, for as long as it runs.
+    logged: Arc<Mutex<RecurringBy<String>>>,
+}
 
 impl Refusals {
     pub(crate) fn count(&self) -> u64 {
-        self.0.load(Ordering::Relaxed)
+        self.count.load(Ordering::Relaxed)
     }
 
     pub(super) fn add(&self) {
-        self.0.fetch_add(1, Ordering::Relaxed);
+        self.count.fetch_add(1, Ordering::Relaxed);
+    }
+
+    fn is_due(&self, reason: &str) -> bool {
+        let mut logged = self.logged.lock().unwrap_or_else(PoisonError::into_inner);
+        logged.is_due_at_once(&reason.to_owned())
     }
 }
 
@@ -84,7 +94,9 @@ pub(super) fn check(
             .get(FROM_NODE)
             .and_then(|from| from.to_str().ok())
             .unwrap_or("?");
-        tracing::info!(node_id, from, reason = status.message(), "rejected a request");
+        if refusals.is_due(status.message()) {
+            tracing::info!(node_id, from, reason = status.message(), "rejected a request");
+        }
     }
     checked
 }
@@ -100,11 +112,16 @@ fn text<'a>(metadata: &'a MetadataMap, key: &str) -> Result<&'a str, Status> {
     value.ok_or_else(|| Status::unauthenticated(format!("the request has no {key}")))
 }
 
+/// The caller's.
+pub(super) fn cluster_of(metadata: &MetadataMap) -> Result<ClusterId, Status> {
+    text(metadata, CLUSTER_ID)?
+        .parse()
+        .map_err(|_| Status::unauthenticated(format!("invalid {CLUSTER_ID}")))
+}
+
 /// Checks that the call names this replica's cluster.
 pub(super) fn check_cluster(metadata: &MetadataMap, store: &LogStore) -> Result<(), Status> {
-    let named: ClusterId = text(metadata, CLUSTER_ID)?
-        .parse()
-        .map_err(|_| Status::unauthenticated(format!("invalid {CLUSTER_ID}")))?;
+    let named = cluster_of(metadata)?;
     match store.cluster() {
         Some(cluster) if cluster.id == named => Ok(()),
         Some(cluster) => Err(Status::failed_precondition(format!(

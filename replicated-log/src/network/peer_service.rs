@@ -49,7 +49,9 @@ impl PeerService {
         if let Some((node_id, address)) = identity::caller(request.metadata()) {
             let is_same_cluster = checked.is_ok() || identity::check_cluster(request.metadata(), store).is_ok();
             if !is_same_cluster || peers.listed(node_id).is_none() {
-                peers.callers().record(address);
+                peers
+                    .callers()
+                    .record(address, identity::cluster_of(request.metadata()).ok());
             } else {
                 // Also if it has moved, and takes this replica for one that has moved as well.
                 peers.told_address(node_id, address);
@@ -116,6 +118,7 @@ impl Peer for PeerService {
         Ok(Response::new(proto::IdentifyReply {
             report: knows_probes().then(|| Report::own(peers, &status).into()),
             unreachable: peers.links().unreachable(),
+            restore: peers.guard().origin().to_wire(&status),
             heard_leader: heard_leader(peers, &status),
             cluster_name: config.cluster_name.clone(),
             node_id: config.node_id,

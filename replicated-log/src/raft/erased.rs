@@ -8,7 +8,7 @@ use std::io;
 use std::sync::Arc;
 
 use super::state_machine::StateMachine;
-use crate::{Applied, LogPosition};
+use crate::{Applied, LogPosition, Restore};
 
 /// A [`StateMachine::Outcome`].
 pub(crate) type Outcome = Box<dyn Any + Send>;
@@ -23,6 +23,7 @@ pub(crate) trait AnyMachine: Send + Sync {
     fn view(&self) -> View;
     fn install(&mut self, upto: LogPosition, view: View);
     fn version(&self) -> u32;
+    fn restore(&self) -> Option<Restore>;
     fn state_hash(&self) -> Option<u128>;
     fn format(&self) -> ViewFormat;
 }
@@ -61,6 +62,10 @@ impl<S: StateMachine> AnyMachine for Typed<S> {
 
     fn version(&self) -> u32 {
         self.0.version()
+    }
+
+    fn restore(&self) -> Option<Restore> {
+        self.0.restore()
     }
 
     fn state_hash(&self) -> Option<u128> {

@@ -17,6 +17,7 @@ use super::erased::{AnyMachine, Outcome, View, ViewFormat};
 use super::type_config::{CommandGroup, Entry, LogId, Snapshot, SnapshotMeta, StoredMembership, TypeConfig, position};
 use crate::integrity::hashes::Hashes;
 use crate::integrity::history::History;
+use crate::membership::restore::{Origin, Restore};
 use crate::membership::versions::Versions;
 use crate::proposals::waiting::{Reply, Waiting};
 use crate::status::counters::{Counters, Event};
@@ -79,6 +80,12 @@ pub trait StateMachine: Send + Sync + 'static {
         0
     }
 
+    /// Set, for good, if the state began as a copy of another cluster's. This replica then never exits in favor of another cluster,
+    /// and is never repaired from one.
+    fn restore(&self) -> Option<Restore> {
+        None
+    }
+
     /// A hash of the state, which the replicas compare. Called after every entry, so it must be cheap.
     fn state_hash(&self) -> Option<u128> {
         None
@@ -96,6 +103,7 @@ pub(crate) struct Machine {
     counters: Counters,
     versions: Versions,
     hashes: Hashes,
+    origin: Origin,
 }
 
 impl Machine {
@@ -106,6 +114,7 @@ impl Machine {
         counters: Counters,
         versions: Versions,
         hashes: Hashes,
+        origin: Origin,
     ) -> Self {
         Machine {
             machine,
@@ -117,6 +126,7 @@ impl Machine {
             counters,
             versions,
             hashes,
+            origin,
         }
     }
 
@@ -192,6 +202,7 @@ impl Machine {
         if let Some(upto) = upto {
             self.machine.applied(upto);
             self.versions.reach(self.machine.version());
+            self.origin.observe(|| self.machine.restore());
         }
         // Only now: whoever gets an outcome finds the state published.
         for (reply, applied) in answers {
@@ -262,6 +273,7 @@ impl RaftStateMachine<TypeConfig> for Machine {
         self.hashes.reset(history);
         self.record_hash();
         self.versions.reach(self.machine.version());
+        self.origin.observe(|| self.machine.restore());
         tracing::info!(log_index = upto.index, term = upto.term, "installed a snapshot");
         Ok(())
     }

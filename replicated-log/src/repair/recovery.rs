@@ -24,13 +24,13 @@ use crate::autopilot::controls::ControlStore;
 use crate::config::ReplicaConfig;
 use crate::error::StartError;
 use crate::integrity::history::History;
-use crate::membership::removed;
+use crate::membership::{removed, restore};
 use crate::network::{Connections, reason, server};
 use crate::raft::erased::ViewFormat;
 use crate::raft::type_config;
 use crate::status::notices::{Matter, Notices};
 use crate::storage::directory::{Directory, LOG, SNAPSHOTS};
-use crate::storage::log_store::{self, ClusterRecord};
+use crate::storage::log_store::{self, ClusterId, ClusterRecord};
 use crate::storage::snapshot::SnapshotStore;
 
 const RETRY_MIN: Duration = Duration::from_millis(100);
@@ -50,6 +50,8 @@ pub(crate) struct Damage {
     pub(crate) needs_operator: bool,
     /// The directory is intact and empty.
     pub(crate) is_empty: bool,
+    /// The restored cluster that it belongs to, even if `log` no longer says so.
+    pub(crate) restored: Option<ClusterId>,
 }
 
 /// Why an attempt has not succeeded.
@@ -78,6 +80,7 @@ struct Recovery<'a> {
     own: Damaged,
     format: ViewFormat,
     reason: String,
+    restored: Option<ClusterId>,
     connections: Connections,
     notices: Notices,
 }
@@ -110,6 +113,7 @@ pub(crate) async fn run(
             log: watch::Sender::new(damage.log),
         },
         reason: damage.reason,
+        restored: damage.restored,
         connections: Connections::new(Arc::clone(&seams.network), stop.clone()),
         notices: Notices::default(),
     };
@@ -289,8 +293,15 @@ impl Recovery<'_> {
         let addresses = Vec::from_iter(self.own.addresses.peek().clone());
         let addresses = seams::address::expand(&*self.seams.network, &addresses).await;
         let peers = join_all(addresses.iter().map(|address| self.describe(address))).await;
-        let is_ours = |peer: &Peer| log.cluster.as_ref().is_none_or(|own| own.id == peer.cluster_id);
-        peers.into_iter().flatten().filter(is_ours).collect()
+        let mut peers = Vec::from_iter(peers.into_iter().flatten());
+        let own = log.cluster.as_ref().map(|it| it.id).or(self.restored);
+        let replies = Vec::from_iter(peers.iter().map(|it| (it.cluster_id, it.restore.clone())));
+        let replies = || replies.iter().map(|(id, restore)| (*id, restore.as_ref()));
+        peers.retain(|peer| match own {
+            Some(own) => peer.cluster_id == own,
+            None => !restore::is_replaced(self.config, &peer.cluster_id, replies()),
+        });
+        peers
     }
 
     /// Asks for entries first, because a snapshot is much larger.

@@ -80,11 +80,15 @@ impl Source {
             ),
             Source::Damaged(it) => (it.node.clone(), it.log.peek().cluster.clone(), it.run, false),
         };
-        let history = match self {
-            Source::Running(it) => it.peers.history_since(0),
-            Source::Damaged(it) => it.history.clone(),
+        let (history, restore) = match self {
+            Source::Running(it) => (
+                it.peers.history_since(0),
+                it.peers.guard().origin().to_wire(&it.status.peek()),
+            ),
+            Source::Damaged(it) => (it.history.clone(), None),
         };
         proto::DescribeReply {
+            restore,
             history: Some(history.into()),
             controls: Some(self.controls().get()),
             node_id: node.node_id,

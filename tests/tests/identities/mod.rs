@@ -12,6 +12,7 @@ mod leaving;
 mod lifetime;
 mod migration;
 mod relay;
+mod restores;
 mod second_day;
 mod separation;
 mod verifiers;

@@ -122,6 +122,7 @@ impl Join {
             self.contacts.known.clone_from(&own.masters);
             if self.contacts.given.is_empty() {
                 self.contacts.given.clone_from(&own.gateways);
+                self.contacts.lineage.clone_from(&own.lineage);
             }
         }
         let session = self
@@ -162,6 +163,10 @@ impl Command for Join {
             .unwrap_or_else(|| self.machine.identity(&Role::Agent));
         let mut contacts = self.contacts.clone();
         contacts.known.extend(self.machine.own_master()?);
+        // `--master` wins, except on a master, which may have the only copy of a restored cluster's writes.
+        if contacts.given.is_empty() || self.machine.service(Role::Master)?.has_data() {
+            contacts.lineage = own.bundle()?.map(|it| it.lineage).unwrap_or_default();
+        }
         self.open(&own, &contacts, deadline).await
     }
 

@@ -61,8 +61,8 @@ impl Lending {
                     master.forget_lent()?;
                 }
                 let contacts = Contacts {
-                    given: Vec::new(),
                     known: masters.finder().known(),
+                    ..Contacts::default()
                 };
                 let session = Session::open(token, &contacts, deadline).await?;
                 master.create_directory(master.lent().path())?;

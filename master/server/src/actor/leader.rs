@@ -3,6 +3,7 @@
 use master_core::registry::LeaderRecord;
 use seams::Peek;
 use tokio::sync::watch;
+use tokio::time::Instant;
 
 use crate::actor::Context;
 
@@ -94,6 +95,24 @@ pub(crate) async fn known(leader: &mut watch::Receiver<LeaderView>, limit: std::
         Ok(Ok(view)) => view.clone(),
         // Timed out, or the master is stopping.
         _ => LeaderView::Unknown,
+    }
+}
+
+/// Like [`known`], but never the leader that a restarted master only remembers. Another cluster may have its address by now.
+pub(crate) async fn heard(context: &Context) -> LeaderView {
+    const POLL_INTERVAL: std::time::Duration = std::time::Duration::from_millis(10);
+    let (mut leader, deadline) = (
+        context.leader.subscribe(),
+        Instant::now() + context.config.follower_wait,
+    );
+    loop {
+        let view = known(&mut leader, deadline.saturating_duration_since(Instant::now())).await;
+        if !matches!(view, LeaderView::Elsewhere { .. }) || context.log.leader_silence().is_some() {
+            return view;
+        } else if Instant::now() >= deadline {
+            return LeaderView::Unknown;
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 

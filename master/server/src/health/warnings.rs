@@ -38,6 +38,7 @@ impl Warnings {
         all.add(Topic::FrameworkIdentity, mistakes::warnings(context, rights));
         all.add(Topic::Load, context.overload.usage.warnings(registry, rights));
         all.add(Topic::SettingsDiffer, agreement::warnings(context));
+        all.add(Topic::TwoClusters, context.log.other_cluster());
         all.add(Topic::Zone, agreement::zone_warning(context));
         all.add(Topic::SettingMistake, context.whitelist.warning());
         all.add(

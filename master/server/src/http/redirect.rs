@@ -24,8 +24,6 @@ const MASTER: &str = "Mesoraft-Master";
 
 /// Of the same answer: the id of the cluster, and after a restore also that of the cluster in the backup.
 const LINEAGE: &str = "Mesoraft-Lineage";
-/// Everybody may ask, and a whole id would reveal those of all frameworks and agents.
-const LINEAGE_CHARACTERS: usize = 13;
 
 /// Of the same answer: see [`MemberAddresses::header`](crate::replication::member_addresses::MemberAddresses::header).
 const MEMBERS: &str = "Mesoraft-Members";
@@ -60,7 +58,7 @@ pub(super) async fn redirect(context: &Context, path: &str, request: &HttpReques
         let changed = tokio::time::timeout(WATCH_TIME, leader.wait_for(is_other));
         Box::pin(context.stopping.run_until_cancelled(changed)).await;
     }
-    let view = leader::known(&mut leader, context.config.follower_wait).await;
+    let view = leader::heard(context).await;
     let (address, term) = match view {
         LeaderView::Unknown => return HttpResponse::text(503, "No leader elected"),
         // The one route that takes no rest, not even a slash.
@@ -68,10 +66,7 @@ pub(super) async fn redirect(context: &Context, path: &str, request: &HttpReques
         LeaderView::Elsewhere { address, term } => (address, term),
         LeaderView::Here { term } => (own.clone(), term),
     };
-    let registry = &context.published.load().registry;
-    let restored = registry.restoration().and_then(|it| it.cluster_id.as_deref());
-    let ids = registry.cluster().id.as_deref().into_iter().chain(restored);
-    let lineage = Vec::from_iter(ids.map(|id| format!("{id:.LINEAGE_CHARACTERS$}")));
+    let lineage = Vec::from_iter(context.published.load().registry.lineage());
     HttpResponse::redirect(format!("//{address}"))
         .header(LINEAGE, lineage.join(" "))
         .header(MEMBERS, context.service.members.header())

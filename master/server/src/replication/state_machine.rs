@@ -396,6 +396,11 @@ impl StateMachine for ReplicatedRegistry {
         self.registry.version()
     }
 
+    fn restore(&self) -> Option<replicated_log::Restore> {
+        let mut lineage = self.registry.lineage();
+        Some(replicated_log::Restore::new(lineage.next()?, lineage.next()?))
+    }
+
     fn install(&mut self, upto: LogPosition, view: Registry) {
         self.keep_up_with(view.cluster_version());
         self.registry = view;

@@ -7,34 +7,49 @@ use seams::Peek;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
+use crate::storage::log_store::ClusterId;
+
 /// A caller retries much more often than this, unless it was stopped.
 const EXPIRY: Duration = Duration::from_secs(3);
 const CALLERS_MAX: usize = 16;
 
-/// Their Raft addresses, with the time of the last call.
+struct Call {
+    at: Instant,
+    cluster: Option<ClusterId>,
+}
+
+impl Call {
+    fn is_recent(&self) -> bool {
+        self.at.elapsed() < EXPIRY
+    }
+}
+
+/// The last call from each Raft address.
 #[derive(Default)]
-pub(crate) struct Callers(watch::Sender<BTreeMap<String, Instant>>);
+pub(crate) struct Callers(watch::Sender<BTreeMap<String, Call>>);
 
 impl Callers {
-    pub(crate) fn record(&self, address: &str) {
+    pub(crate) fn record(&self, address: &str, cluster: Option<ClusterId>) {
         self.0.send_modify(|callers| {
-            callers.retain(|known, at| at.elapsed() < EXPIRY && known != address);
+            callers.retain(|known, call| call.is_recent() && known != address);
             if callers.len() < CALLERS_MAX {
-                callers.insert(address.to_owned(), Instant::now());
+                let at = Instant::now();
+                callers.insert(address.to_owned(), Call { at, cluster });
             }
         });
     }
 
-    pub(super) fn addresses(&self) -> Vec<String> {
+    /// Their addresses, with the cluster that each has named.
+    pub(crate) fn recent(&self) -> Vec<(String, Option<ClusterId>)> {
         let callers = self.0.peek();
-        let recent = callers.iter().filter(|(_, at)| at.elapsed() < EXPIRY);
-        recent.map(|(address, _)| address.clone()).collect()
+        let recent = callers.iter().filter(|(_, call)| call.is_recent());
+        recent.map(|(address, call)| (address.clone(), call.cluster)).collect()
     }
 
     /// Returns once there is one.
     pub(super) async fn any(&self) {
-        let is_recent = |callers: &BTreeMap<_, Instant>| callers.values().any(|at| at.elapsed() < EXPIRY);
+        let has_recent = |callers: &BTreeMap<_, Call>| callers.values().any(Call::is_recent);
         // The sender outlives this call.
-        drop(self.0.subscribe().wait_for(is_recent).await);
+        drop(self.0.subscribe().wait_for(has_recent).await);
     }
 }

@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::NodeId;
 use crate::config::ReplicaConfig;
 use crate::error::StartError;
+use crate::membership::restore;
 use crate::network::parse_log_id;
 use crate::network::proto::IdentifyReply;
 use crate::raft::type_config::LogId;
@@ -21,6 +22,7 @@ pub(crate) enum Stored {
     Damaged(String),
     Member {
         cluster_id: String,
+        is_restore: bool,
         last: Option<LogId>,
         /// The entry of its membership, if it is the only voter there.
         alone_since: Option<LogId>,
@@ -78,9 +80,10 @@ impl Situation<'_> {
             Stored::Damaged(reason) => self.repair(self.damaged(reason.clone())),
             Stored::Member {
                 cluster_id,
+                is_restore,
                 last,
                 alone_since,
-            } => self.with_data(cluster_id, *last, *alone_since),
+            } => self.with_data(cluster_id, *is_restore, *last, *alone_since),
             Stored::Empty => self.without_data(),
         }
     }
@@ -113,7 +116,13 @@ impl Situation<'_> {
         !terms.is_empty() && !self.witnesses().any(began_alike)
     }
 
-    fn with_data(&self, cluster_id: &str, last: Option<LogId>, alone_since: Option<LogId>) -> Decision {
+    fn with_data(
+        &self,
+        cluster_id: &str,
+        is_restore: bool,
+        last: Option<LogId>,
+        alone_since: Option<LogId>,
+    ) -> Decision {
         let node_id = self.config.node_id;
         let mut others = self.witnesses().filter(|it| it.node_id != node_id);
         let mut peers = others.clone().filter(|it| it.cluster_id.as_deref() == Some(cluster_id));
@@ -133,7 +142,8 @@ impl Situation<'_> {
         }
         let lists_this =
             |it: &IdentifyReply| it.voters.get(&node_id).or(it.learners.get(&node_id)) == Some(&self.config.advertise);
-        match others.find(|it| !is_confirmed && leads(it) && lists_this(it) && !self.replaces(it)) {
+        // The cluster that a restore has replaced lists its addresses too, and lacks its writes.
+        match others.find(|it| !is_confirmed && !is_restore && leads(it) && lists_this(it) && !self.replaces(it)) {
             Some(leader) => Decision::Reject(StartError::ForeignDirectory {
                 directory: self.directory.clone(),
                 what: "cluster id",
@@ -146,9 +156,13 @@ impl Situation<'_> {
 
     fn without_data(&self) -> Decision {
         let (node_id, joins) = (self.config.node_id, !self.config.join.is_empty());
-        // A former member has an outdated membership, and no leader.
-        let Some(witness) = self
+        let replies = || self.witnesses().map(|it| (it.cluster_id(), it.restore.as_ref()));
+        let current = self
             .witnesses()
+            .filter(|it| !restore::is_replaced(self.config, &it.cluster_id(), replies()));
+        // A former member has an outdated membership, and no leader.
+        let Some(witness) = current
+            .clone()
             .max_by_key(|it| (leads(it), it.leader.is_some(), last_entry(it)))
         else {
             return if joins {
@@ -158,17 +172,11 @@ impl Situation<'_> {
             };
         };
         let cluster_id = witness.cluster_id().to_owned();
-        if let Some(rival) = self
-            .witnesses()
-            .find(|it| leads(it) && it.cluster_id != witness.cluster_id)
+        if let Some(rival) = current
+            .filter(|it| it.cluster_id != witness.cluster_id)
+            .find(|it| leads(it))
         {
-            let text = format!(
-                "node {} leads cluster {cluster_id}, and node {} leads cluster {}: stop one of these clusters",
-                witness.node_id,
-                rival.node_id,
-                rival.cluster_id()
-            );
-            return Decision::Wait([Obstacle::Conflict(text)].into());
+            return two_clusters(witness, rival);
         }
         // A peer that has voted but has no membership is in the first election, before which all had the cluster id.
         let is_listed = witness.voters.contains_key(&node_id)
@@ -179,13 +187,20 @@ impl Situation<'_> {
             cluster_id: cluster_id.clone(),
         };
         // A caller may only be looking for the former owner of this address.
-        let mut contacts = self
+        let contacts = self
             .responses
             .iter()
             .filter(|(address, _)| self.config.is_join_endpoint(address));
-        let is_wanted = contacts.any(|(_, response)| matches!(response, Ok(it) if it.cluster_id == witness.cluster_id));
+        let is_wanted = contacts
+            .clone()
+            .any(|(_, response)| matches!(response, Ok(it) if it.cluster_id == witness.cluster_id));
         // A cluster that lists this node at this address is its own, however outdated the flags are.
         let is_learner = witness.learners.get(&node_id) == Some(&self.config.advertise);
+        let mut restores =
+            contacts.filter_map(|(_, response)| response.as_ref().ok().filter(|it| it.restore.is_some()));
+        if let Some(restore) = restores.find(|it| it.cluster_id != witness.cluster_id && !is_listed && !is_learner) {
+            return two_clusters(witness, restore);
+        }
         match witness.leader.and_then(|leader| witness.voters.get_key_value(&leader)) {
             _ if is_listed && !joins && self.replaces(witness) => Decision::Reject(lost),
             _ if is_listed => self.repair(lost),
@@ -281,6 +296,17 @@ impl Situation<'_> {
             [&reply.founding_terms, &config.founding_terms].map(|it| if it.is_empty() { "nothing" } else { it });
         (theirs != own).then(|| format!("is configured to bootstrap from {theirs}, this one from {own}"))
     }
+}
+
+fn two_clusters(one: &IdentifyReply, other: &IdentifyReply) -> Decision {
+    let text = format!(
+        "node {} and node {} belong to different clusters, {} and {}: run `mesoraft status` with the masters of both",
+        one.node_id,
+        other.node_id,
+        one.cluster_id(),
+        other.cluster_id()
+    );
+    Decision::Wait([Obstacle::Conflict(text)].into())
 }
 
 pub(super) fn join_error(config: &ReplicaConfig, reason: String) -> StartError {

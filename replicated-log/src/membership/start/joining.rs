@@ -83,12 +83,12 @@ pub(super) async fn run(context: &Context) {
     }
 }
 
-/// What the first of these that knows a leader says of itself.
+/// What the first of these that knows a leader says of itself. The flags may also name members of another cluster.
 async fn identify_any(context: &Context, contacts: &[String]) -> Result<Option<proto::IdentifyReply>, PeerError> {
-    let mut failed = None;
+    let (own, mut failed) = (context.store.cluster().map(|it| it.id.to_string()), None);
     for contact in contacts {
         match context.peers.identify(contact, ASK_TIMEOUT).await {
-            Ok(reply) if reply.leader.is_some() => return Ok(Some(reply)),
+            Ok(reply) if reply.leader.is_some() && reply.cluster_id == own => return Ok(Some(reply)),
             Ok(_) => {}
             Err(error) => failed = Some(error),
         }

@@ -33,6 +33,7 @@ pub(super) struct Peer {
     pub(super) leads: bool,
     pub(super) history: History,
     pub(super) controls: Option<proto::Controls>,
+    pub(super) restore: Option<proto::Restore>,
 }
 
 async fn next(replies: &mut Streaming<proto::FetchReply>) -> Result<Option<proto::FetchReply>, Status> {
@@ -60,6 +61,7 @@ impl Recovery<'_> {
             leads: reply.leads,
             history: reply.history.as_ref().map(History::from).unwrap_or_default(),
             controls: reply.controls,
+            restore: reply.restore,
         };
         (reply.cluster_name == self.config.cluster_name && reply.run != self.own.run).then_some(peer)
     }

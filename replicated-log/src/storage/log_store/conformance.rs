@@ -65,6 +65,7 @@ fn machine(snapshots: SnapshotStore) -> Machine {
         counters,
         crate::membership::versions::Versions::default(),
         Default::default(),
+        Default::default(),
     )
 }
 

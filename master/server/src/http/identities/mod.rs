@@ -197,6 +197,7 @@ impl Handler<'_> {
                 .cloned()
         };
         trust.masters = names.chain(context.service.members.names(identity_of)).collect();
+        trust.lineage = context.published.load().registry.lineage().collect();
         trust.masters.sort();
         trust.masters.dedup();
         trust.cluster_uid.clone_from(&authority.cluster_uid);
@@ -216,7 +217,8 @@ impl Handler<'_> {
         bundle.interval = interval.max(REFRESH_INTERVAL_MIN).min(authority.lifetime / 8);
         let placement = self.directory().placement(identity);
         bundle.moves = placement.moves;
-        bundle.masters = self.trust()?.masters;
+        let trust = self.trust()?;
+        (bundle.masters, bundle.lineage) = (trust.masters, trust.lineage);
         bundle.voters = self.context.log.status().peek().voters.clone();
         if let Some(requests) = requests {
             let (mut identity, _turn) = (Identity::clone(identity), self.limits.signing.lock().await);

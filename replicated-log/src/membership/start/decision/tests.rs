@@ -62,6 +62,11 @@ fn response(config: &ReplicaConfig, node_id: NodeId, words: &str) -> Result<Iden
             term: 1,
             index: if has("stale") { 5 } else { 50 },
         }),
+        restore: (has("successor") || has("predecessor") || has("trial")).then(|| proto::Restore {
+            id: Some(if has("predecessor") { "b" } else { "c" }.into()),
+            replaced: Some(if has("predecessor") { "a" } else { "b" }.into()),
+            members: members(if has("trial") { &[2, 3] } else { &[1, 2, 3] }),
+        }),
         ..Default::default()
     };
     if has("silent") {
@@ -102,6 +107,7 @@ fn name(decision: &Decision) -> &'static str {
 fn member(is_only_voter: bool) -> Stored {
     Stored::Member {
         cluster_id: OURS.into(),
+        is_restore: false,
         last: Some(log_id(1, 10)),
         alone_since: is_only_voter.then(|| log_id(1, 10)),
     }
@@ -111,6 +117,7 @@ fn member(is_only_voter: bool) -> Stored {
 fn an_image_of_a_single_master_is_repaired_although_it_has_elected_itself() {
     let image = Stored::Member {
         cluster_id: OURS.into(),
+        is_restore: false,
         last: Some(log_id(9, 3)),
         alone_since: Some(log_id(1, 1)),
     };
@@ -171,6 +178,40 @@ fn a_directory_with_data() {
         "follower, - | resume resume resume resume resume resume",
     );
     check(&member(true), "follower, - | repair repair repair repair repair repair");
+}
+
+#[test]
+fn a_member_of_a_restore_never_turns_to_the_cluster_that_it_has_replaced() {
+    for is_only_voter in [false, true] {
+        let mut stored = member(is_only_voter);
+        if let Stored::Member { is_restore, .. } = &mut stored {
+            *is_restore = true;
+        }
+        check(
+            &stored,
+            "former leader, former | resume resume resume resume resume resume",
+        );
+    }
+    for (others, expected) in [
+        ("former leader, successor", OURS),
+        ("former leader, successor leader", OURS),
+        ("former predecessor leader, successor", OURS),
+        ("former predecessor, successor leader", OURS),
+        ("former leader, trial without", FORMER),
+    ] {
+        for flags in ["three", "join", "spare"] {
+            let decision = decide(&config(flags), &Stored::Empty, others);
+            assert!(
+                matches!(&decision, Decision::Repair(StartError::LostDirectory { cluster_id, .. }) if cluster_id == expected),
+                "{flags}: {others}: {decision:?}"
+            );
+        }
+    }
+    // A new member whose flags name both.
+    check(
+        &Stored::Empty,
+        "former leader without, trial without | exit exit exit wait wait wait",
+    );
 }
 
 #[test]

@@ -44,7 +44,8 @@ impl AgentHandler<'_> {
             .registry
             .agents()
             .filter(|agent| after.is_none_or(|after| agent.id > *after))
-            .filter(|agent| !self.agents.contains(&agent.id))
+            // The cluster in a backup may still be running, and its agents would reregister there with every ping.
+            .filter(|agent| !self.agents.contains(&agent.id) && !agent.is_restored())
             .take(NUDGES_PER_TURN)
             .map(|agent| (agent.id.clone(), Upid::parse(&agent.pid)))
             .collect();
