@@ -11,7 +11,7 @@ const FIXED: &[&str] = &[
     "upgrade::previous::",
 ];
 /// Each has to fit into one run of CI. They keep tests with the same [requirements](crate::requirements) together.
-const SHARDS: [&[&str]; 7] = [
+const SHARDS: [&[&str]; 8] = [
     // Every test that is not named elsewhere.
     &[""],
     &["availability::", "cluster::chaos::partial::", "endurance::"],
@@ -43,6 +43,7 @@ const SHARDS: [&[&str]; 7] = [
         "singularity::",
         "zookeeper_clients::",
     ],
+    &["procedures::"],
 ];
 
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -118,8 +119,8 @@ mod tests {
 
     #[test]
     fn only_existing_shards_can_be_selected() {
-        assert_eq!(Vec::from_iter((7..14).map(Part::spread)), Part::all()[1..]);
+        assert_eq!(Vec::from_iter((8..16).map(Part::spread)), Part::all()[1..]);
         assert_eq!(Part::shard("7").unwrap(), Part::Shard(7));
-        assert!(["0", "8", ""].into_iter().all(|value| Part::shard(value).is_err()));
+        assert!(["0", "9", ""].into_iter().all(|value| Part::shard(value).is_err()));
     }
 }
