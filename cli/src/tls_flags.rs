@@ -25,6 +25,15 @@ pub(crate) fn secured(seams: Seams, settings: Option<Settings>) -> anyhow::Resul
     })
 }
 
+/// Accepts any certificate, so nothing secret may be sent.
+pub(crate) fn unverified() -> anyhow::Result<Seams> {
+    let settings = Settings {
+        verify_server_cert: false,
+        ..Settings::api(None, None)
+    };
+    secured(Seams::real(), Some(settings))
+}
+
 /// The network of [`secured`].
 pub(crate) fn network(seams: &Seams, settings: Option<Settings>) -> anyhow::Result<Option<Arc<TlsNetwork>>> {
     let network = settings.map(|settings| TlsNetwork::new(seams.network.clone(), settings));

@@ -219,11 +219,7 @@ fn operator(masters: MasterList, seams: &Seams, deadline: Instant) -> Operator {
 /// is asked by itself.
 async fn find_root(token: &JoinToken, listed: &[String], contacts: &Contacts, deadline: Instant) -> Result<Found> {
     let addresses = &[listed, &contacts.known].concat();
-    let settings = tls::Settings {
-        verify_server_cert: false,
-        ..tls::Settings::api(None, None)
-    };
-    let seams = &tls_flags::secured(Seams::real(), Some(settings))?;
+    let seams = &tls_flags::unverified()?;
     let all = addresses.join(",");
     crate::ports::check_masters(&all.parse::<MasterList>()?.with_network(seams.network.clone())).await?;
     let ask = async |address: String| -> Result<Trust> {

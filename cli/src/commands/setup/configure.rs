@@ -145,7 +145,7 @@ impl Service<'_> {
                     .transpose()?;
             }
         }
-        let owner = self.data().owner()?.filter(|_| is_first_time && self.has_data());
+        let owner = self.owner_of_data()?.filter(|_| is_first_time);
         for (flag, value) in owner.map(|it| it.settings).unwrap_or_default() {
             self.settings.set_default(&flag, value);
         }

@@ -7,7 +7,6 @@ use std::time::Duration;
 use anyhow::{Context, Result, bail, ensure};
 use client::{Encoding, MasterList, Operator, OperatorError};
 use enrollment::{Call, Denial, Role, Trust};
-use seams::Seams;
 use tokio::time::Instant;
 
 use super::machine::Machine;
@@ -196,11 +195,7 @@ impl Service<'_> {
         let (masters, port) = (self.identity.operator(BRIEF_TIMEOUT)?, self.advertised_port()?);
         // Behind NAT, a machine may not reach the address in its certificate. Nothing secret is sent.
         let local = SocketAddrV4::new(self.listen_ip()?, self.port()?).to_string();
-        let unverified = tls::Settings {
-            verify_server_cert: false,
-            ..tls::Settings::api(None, None)
-        };
-        let seams = tls_flags::secured(Seams::real(), Some(unverified))?;
+        let seams = tls_flags::unverified()?;
         let own = Operator::new(&local.parse::<MasterList>()?, Encoding::Json, seams).with_limit(BRIEF_TIMEOUT);
         let probe = async || {
             own.get_from(&local, "/health").await?;

@@ -96,7 +96,7 @@ impl Beginning {
     }
 
     fn of_disk(master: &Service<'_>) -> Result<Option<Beginning>> {
-        let owner = master.data().owner()?.filter(|_| master.has_data());
+        let owner = master.owner_of_data()?;
         Ok(owner.and_then(|mut it| {
             Some(Beginning {
                 cluster: it.settings.remove("cluster")?,

@@ -122,7 +122,7 @@ impl Machine {
     /// That of its master's identity or data; empty if it has neither.
     pub(super) fn own_cluster(&self) -> Result<Trust> {
         let master = self.service(Role::Master)?;
-        let owner = master.data().owner()?.filter(|_| master.has_data());
+        let owner = master.owner_of_data()?;
         let bundle = master.identity.bundle()?.or(owner.map(|it| it.bundle));
         Ok(bundle
             .and_then(|it| it.authority)

@@ -19,7 +19,7 @@ use super::machine::{Machine, create_public, is_local};
 use super::settings::Settings;
 use crate::commands::master::LOG_DIRECTORY;
 use crate::identity::IdentityDir;
-use crate::identity::owner::DataDir;
+use crate::identity::owner::{DataDir, Owner};
 use crate::output::{complain, say};
 use crate::{private, process};
 
@@ -122,6 +122,11 @@ impl<'a> Service<'a> {
         self.data_dir()
             .read_dir()
             .is_ok_and(|mut entries| entries.next().is_some())
+    }
+
+    /// `None` without data, because the record outlasts it.
+    pub(super) fn owner_of_data(&self) -> Result<Option<Owner>> {
+        Ok(self.data().owner()?.filter(|_| self.has_data()))
     }
 
     /// Whether a master's settings name a cluster.

@@ -69,7 +69,7 @@ pub(super) fn request(machine: &Machine, address: Ipv4Addr, session: &Session) -
 impl Service<'_> {
     fn describe(&self, address: Ipv4Addr, cluster: &Trust) -> Result<Local> {
         let identity = self.identity.bundle()?.map(|it| it.identity);
-        let owner = self.data().owner()?.filter(|_| self.has_data());
+        let owner = self.owner_of_data()?;
         let mut addresses = identity.iter().filter_map(|it| it.address).chain(self.advertised_ip()?);
         Ok(Local {
             role: self.role.clone(),
@@ -91,7 +91,7 @@ impl Service<'_> {
             .settings
             .get("tls_dir")
             .map_or_else(|| self.identity.clone(), IdentityDir::new);
-        let owner = self.data().owner()?.filter(|_| self.has_data());
+        let owner = self.owner_of_data()?;
         let of_data = owner
             .as_ref()
             .map(|it| it.bundle.cluster_uid == cluster.cluster_uid && !cluster.cluster_uid.is_empty());
