@@ -142,11 +142,16 @@ impl WeakPeers {
         }
         let by_address = self.known_by_address.describe();
         let by_address = by_address.filter(|_| config.encryption.api != Protection::Mutual);
+        // Machines could not join with that flag.
+        let cause = if config.has_identity {
+            ""
+        } else {
+            "without --ssl_require_client_cert, "
+        };
         let open = [
             by_address.map(|peers| {
                 format!(
-                    "only the source address identifies {peers}: without --ssl_require_client_cert, \
-                         any process on their hosts can impersonate them"
+                    "only the source address identifies {peers}: {cause}any process on their hosts can impersonate them"
                 )
             }),
             self.with_open_executor_api.describe().map(|peers| {
