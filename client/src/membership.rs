@@ -169,24 +169,21 @@ impl Membership {
                 _ => Err(Stranger::Anonymous),
             };
         };
-        match self.current.as_ref().or(self.lineage.last()).cloned() {
-            None => {}
-            Some(own) if self.lineage.contains(&theirs) => {
+        if let Some(own) = self.current.as_ref().or(self.lineage.last()).cloned() {
+            if self.lineage.contains(&theirs) {
                 if self.current.is_some() && own != theirs {
                     return Err(Stranger::Replaced { theirs, own });
                 }
-            }
-            Some(own) if statement.lineage.iter().any(|id| self.lineage.contains(id)) => {
+            } else if statement.lineage.iter().any(|id| self.lineage.contains(id)) {
                 if !is_lost && !self.is_displaced_by(&statement, endpoint) {
                     return Err(Stranger::Restore { theirs, own });
                 }
-            }
-            Some(own) => {
-                let is_rebuilt = self.voters.is_empty() || self.is_displaced_by(&statement, endpoint);
-                if origin != Origin::Configured || !is_rebuilt {
-                    return Err(Stranger::Unrelated { theirs, own });
-                }
+            } else if origin == Origin::Configured
+                && (self.voters.is_empty() || self.is_displaced_by(&statement, endpoint))
+            {
                 *self = Membership::default();
+            } else {
+                return Err(Stranger::Unrelated { theirs, own });
             }
         }
         self.learn(statement);

@@ -79,8 +79,7 @@ impl Replica {
             source,
         })?;
 
-        let stop = CancellationToken::new();
-        let running = TaskTracker::new();
+        let (stop, running) = (CancellationToken::new(), TaskTracker::new());
         let guard = Guard::new(&config, opened.data, opened.repairs, opened.origin);
         let peers = Peers::new(
             &config,
