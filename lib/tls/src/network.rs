@@ -162,6 +162,7 @@ impl TlsNetwork {
 
     /// The peers with an open connection that would end if only `root`, a certificate in PEM, were trusted. Those with one of
     /// the organizational units in `ignored` are left out, except the servers at the addresses in `servers`.
+    /// So is a server once a new handshake has shown that it has reloaded its certificate.
     pub fn peers_outside(
         &self,
         root: &str,

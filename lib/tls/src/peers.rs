@@ -75,6 +75,8 @@ struct Entry {
     is_superseded: bool,
     /// As of the last sweep. A server's current certificate is also in use while only older connections are open.
     is_in_use: bool,
+    /// A rotation waits for it.
+    is_awaited: bool,
     connected_at: Instant,
     rechecked_at: Instant,
     lease: Lease,
@@ -102,6 +104,7 @@ impl Entry {
             generation: 0,
             is_superseded: false,
             is_in_use: false,
+            is_awaited: false,
             connected_at: Instant::now(),
             rechecked_at: Instant::now(),
             lease: Lease::default(),
@@ -179,8 +182,10 @@ impl Peers {
     /// See [`TlsNetwork::peers_outside`](crate::TlsNetwork::peers_outside).
     pub(crate) fn outside(&self, root: &X509, ignored: &[String], servers: &BTreeSet<String>) -> Vec<String> {
         let is_ignored = |peer: &Peer, entry: &Entry| {
-            units_of(&entry.chain[0]).any(|unit| ignored.contains(&unit))
-                && !matches!(peer, Peer::Server(address) if servers.contains(address))
+            let is_listed = matches!(peer, Peer::Server(address) if servers.contains(address));
+            // A server that has reloaded its certificate can be connected to again. A client's may be that of another process.
+            (matches!(peer, Peer::Server(_)) && entry.is_superseded)
+                || (!is_listed && units_of(&entry.chain[0]).any(|unit| ignored.contains(&unit)))
         };
         let is_outside = |entry: &Entry| {
             entry.is_verified
@@ -194,7 +199,10 @@ impl Peers {
         };
         entries(&mut self.table())
             .filter(|(peer, entry)| !is_ignored(peer, entry) && is_outside(entry))
-            .map(|(peer, entry)| describe(peer, &entry.name))
+            .map(|(peer, entry)| {
+                entry.is_awaited = true;
+                describe(peer, &entry.name)
+            })
             .collect()
     }
 
@@ -281,11 +289,12 @@ impl Peers {
         reports
     }
 
-    /// The addresses of up to `count` connected servers that are reported, each in its turn.
+    /// The addresses of up to `count` connected servers that are reported or awaited, each in its turn.
     pub(crate) fn next_to_recheck(&self, count: usize) -> Vec<String> {
         let (now, mut table) = (now_seconds(), self.table());
         let mut due: Vec<_> = entries(&mut table)
-            .filter(|(peer, entry)| matches!(peer, Peer::Server(_)) && entry.is_in_use && entry.is_reported(now))
+            .filter(|(peer, entry)| matches!(peer, Peer::Server(_)) && entry.is_in_use)
+            .filter(|(_, entry)| entry.is_reported(now) || (entry.is_awaited && !entry.is_superseded))
             .collect();
         due.sort_by_key(|(_, entry)| entry.rechecked_at);
         due.truncate(count);
