@@ -170,7 +170,7 @@ fn begin_anew(old: &mut Cluster, snapshot: &Path, info: &Value, agents: &[String
     let (known, all) = (agents.iter(), master::active_agents(port)?);
     assert_eq!(known.filter(|id| all.contains(id)).count(), 2, "{all:?}");
     let other = Subscriber::open(port, &framework_info("other"))?;
-    let former = info["id"]["value"].as_str().unwrap().split("-0").next().unwrap();
+    let former = &info["id"]["value"].as_str().unwrap()[..13];
     let is_former = |id: &str| id.starts_with(former);
     ensure!(!is_former(other.framework_id()?["value"].as_str().unwrap()));
     assert_eq!(all.iter().filter(|id| is_former(id)).count(), 2, "{all:?}");
