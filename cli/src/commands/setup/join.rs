@@ -163,8 +163,9 @@ impl Command for Join {
             .unwrap_or_else(|| self.machine.identity(&Role::Agent));
         let mut contacts = self.contacts.clone();
         contacts.known.extend(self.machine.own_master()?);
-        // `--master` wins, except on a master, which may have the only copy of a restored cluster's writes.
-        if contacts.given.is_empty() || self.machine.service(Role::Master)?.has_data() {
+        // A master may have the only copy of a restored cluster's writes. Once that is set aside, its token chooses the cluster.
+        let is_chosen = !contacts.given.is_empty() || self.token.as_ref().is_some_and(|it| it.role == Role::Master);
+        if !is_chosen || self.machine.service(Role::Master)?.has_data() {
             contacts.lineage = own.bundle()?.map(|it| it.lineage).unwrap_or_default();
         }
         self.open(&own, &contacts, deadline).await
