@@ -148,7 +148,7 @@ fn a_laptop_opens_the_web_ui_and_a_monitor_reads_the_metrics() -> Result<()> {
         }
         let agents = format!(
             "{scraper} --location-trusted https://10.0.0.1:5050{}",
-            page.inline("/slaves")?
+            section("monitoring.md", "Programs for Apache Mesos")?.inline("/slaves")?
         );
         site.expect_on(laptop, &agents, "web-8")?;
         site.relaunch(&AGENTS, Kept::All)

@@ -184,6 +184,7 @@ fn a_cluster_is_upgraded_and_rolled_back() -> Result<()> {
 
         install(site, &current)?;
         site.run(&versions.inline("mesoraft members release")?)?;
+        site.wait_for(&format!("{status} > report && ! grep ^upgrade report"), "")?;
         for host in AGENTS {
             site.machine(host)?.install(&current)?;
             site.restart(host, "agent")?;
