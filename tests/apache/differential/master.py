@@ -11,8 +11,11 @@ from schema import Message, call, kind, name_of
 from sockets import Connection, Headers, Network, Parser
 
 PROTOBUF = "application/x-protobuf"
-# Replaces the master's id in other ids. Both have one length, so this works on encoded messages.
+# Replaces the UUID in the ids that a master gives. Both have one length, so this works on encoded messages.
 PREFIX = "00000000-0000-0000-0000-000000000000"
+# In mesoraft's ids, the other groups of that UUID differ from one id to the next.
+SHARED_CHARACTERS = 13
+OTHER_GROUPS = rb"(?:-[0-9a-f]{4}){2}-[0-9a-f]{12}"
 # Their timing differs between any two runs.
 PERIODIC = re.compile("HEARTBEAT|PingSlave|INVERSE_OFFER|InverseOffer")
 
@@ -34,6 +37,8 @@ class Master:
             self.process = subprocess.Popen([*command, *flags], stdout=log, stderr=log)
         self.unread_log = self.log.open(errors="replace")
         self.id = PREFIX.encode()
+        # The ids of agents and frameworks, by their form with PREFIX.
+        self.given: dict[bytes, bytes] = {}
         self.responses: list[Response] = []
         # By the name of the peer.
         self.received: list[tuple[str, Message]] = []
@@ -60,7 +65,18 @@ class Master:
         return "".join(re.findall(r" Dropping \w+ operation .*", self.unread_log.read()))
 
     def decode(self, name: str, data: bytes) -> Message:
-        return kind(name).FromString(data.replace(self.id, PREFIX.encode()))
+        uuid = self.id[:SHARED_CHARACTERS] + OTHER_GROUPS
+        # A field begins with its length.
+        for field in re.finditer(rb"([\x27-\x29])" + uuid + rb"-[S\d]", data):
+            given = data[field.end(1) :][: ord(field[1])]
+            self.given[PREFIX.encode() + given[len(PREFIX) :]] = given
+        return kind(name).FromString(re.sub(uuid, PREFIX.encode(), data))
+
+    def own_ids(self, data: bytes) -> bytes:
+        # S10 before S1.
+        for common in sorted(self.given, key=len, reverse=True):
+            data = data.replace(common, self.given[common])
+        return data.replace(PREFIX.encode(), self.id)
 
     def receive(self, peer: str, name: str, data: bytes) -> None:
         if name.endswith("SlaveRegisteredMessage"):
@@ -108,7 +124,7 @@ class Master:
             body = json_format.MessageToJson(message, preserving_proto_field_name=True, indent=None).encode()
         else:
             body = message.SerializePartialToString()
-        connection.post(path, headers, body.replace(PREFIX.encode(), self.id))
+        connection.post(path, headers, self.own_ids(body))
         self.network.wait(lambda: self.responses or not connection.is_open)
         if not self.responses:
             raise ConnectionError("the master has closed the connection")
