@@ -12,11 +12,12 @@ use openraft::{EntryPayload, RaftNetworkFactory, RaftNetworkV2};
 use crate::LogPosition;
 use crate::log::Raft;
 use crate::proposals::waiting::Waiting;
-use crate::raft::state_machine::{Machine, StateMachine};
-use crate::raft::type_config::{Entry, LogId, Membership, Node, Snapshot, TypeConfig, Vote, log_id, vote};
+use crate::raft::state_machine::Machine;
 use crate::storage::log_store::delayed::Delay;
 use crate::storage::log_store::{LogStore, MemoryStore, NodeRecord};
 use crate::storage::snapshot::{SnapshotData, SnapshotStore};
+use crate::types::state_machine::StateMachine;
+use crate::types::type_config::{Entry, LogId, Membership, Node, Snapshot, TypeConfig, Vote, log_id, vote};
 
 /// Holds nothing.
 struct Nothing;
@@ -130,7 +131,7 @@ pub(crate) async fn replica(delay: &Delay) -> (Raft, Arc<SnapshotStore>) {
     let snapshots = Arc::new(SnapshotStore::in_memory(mount).unwrap());
     let waiting = Arc::new(Waiting::new(0));
     let machine = Machine::new(
-        crate::raft::erased::erase(Nothing),
+        crate::types::erased::erase(Nothing),
         waiting,
         Arc::clone(&snapshots),
         crate::Counters::default(),

@@ -5,10 +5,8 @@
 //! that must not continue goes into `quarantine`.
 
 pub(crate) mod hashes;
-pub(crate) mod history;
 pub(crate) mod incarnation;
 pub(crate) mod memory;
-mod progress;
 pub(crate) mod quarantine;
 pub(crate) mod reverts;
 pub(crate) mod scrub;
@@ -21,8 +19,6 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::{Notify, watch};
 
 use self::hashes::{Hashes, Verdict};
-use self::history::History;
-pub(crate) use self::progress::{Progress, trusts_older_images};
 use self::quarantine::Quarantine;
 use self::reverts::Reverts;
 use crate::NodeId;
@@ -30,9 +26,11 @@ use crate::config::ReplicaConfig;
 use crate::membership::restore::Origin;
 use crate::network::proto;
 use crate::repair::Repair;
-use crate::repair::staging::PastRepairs;
 use crate::status::Status;
 use crate::storage::directory::Directory;
+use crate::storage::progress::Progress;
+use crate::storage::staging::PastRepairs;
+use crate::types::history::History;
 
 /// Leaderships in a summary. The member that is ahead compares them with its whole history.
 const SUMMARY_SPANS: usize = 4;

@@ -33,6 +33,7 @@ mod raft;
 mod repair;
 mod status;
 mod storage;
+mod types;
 
 pub use admin::{Admin, AdminError, Control, ControlError, Member, Members};
 pub use autopilot::{AutopilotEvent, AutopilotStatus, Certainty, Defect};
@@ -40,20 +41,20 @@ pub use compat::*;
 pub use config::{ReplicaConfig, Timers};
 pub use error::{ConfigError, MembershipError, ProposeError, QueueFull, ReadError, StartError};
 pub use integrity::Integrity;
-pub use integrity::history::History;
 pub use log::ReplicatedLog;
 pub use log::health::Health;
 pub use log::roll_call::Presence;
-pub use membership::restore::Restore;
 pub use membership::versions::{Support, Survey};
 pub use network::tunnel::Tunnel;
 pub use proposals::batcher::COMMAND_BYTES_MAX;
-pub use raft::state_machine::StateMachine;
 pub use repair::Repair;
+pub use repair::stopped::{StoppedError, StoppedMember};
 pub use status::counters::{Counters, Event};
 pub use status::{Role, Status, StoredVote};
 pub use storage::log_store::MemoryStore;
-pub use storage::stopped::{StoppedError, StoppedMember};
+pub use types::history::History;
+pub use types::state_machine::Restore;
+pub use types::state_machine::StateMachine;
 
 /// Identifies a replica; the same for as long as its data directory lives, and never used again after its removal.
 pub type NodeId = u64;

@@ -25,7 +25,6 @@ pub(crate) mod handover;
 pub(crate) mod heartbeats;
 pub(crate) mod links;
 pub(crate) mod probes;
-pub(crate) mod recent;
 pub(crate) mod report;
 pub(crate) mod standing;
 pub(crate) mod takeover;

@@ -23,11 +23,12 @@ use crate::Applied;
 use crate::config::ReplicaConfig;
 use crate::error::{ProposeError, QueueFull, StartError};
 use crate::membership::versions::Survey;
-use crate::raft::erased;
-use crate::raft::state_machine::{Machine, StateMachine};
-use crate::raft::type_config::TypeConfig;
+use crate::raft::state_machine::Machine;
 use crate::status::Status;
 use crate::status::counters::Counters;
+use crate::types::erased;
+use crate::types::state_machine::StateMachine;
+use crate::types::type_config::TypeConfig;
 
 /// For how long a planned stop waits for the other replica to lead, beside the steps of an election.
 const HAND_OVER_PATIENCE: Duration = Duration::from_secs(2);

@@ -1,7 +1,6 @@
 //! Who is a member: bootstrap, joins and removals, and the addresses, versions and settings of the members.
 
 pub(crate) mod changes;
-pub(crate) mod removed;
 pub(crate) mod restore;
 mod settings;
 pub(crate) mod start;

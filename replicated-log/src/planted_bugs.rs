@@ -4,9 +4,9 @@
 use openraft::raft::AppendEntriesRequest;
 
 use crate::membership::start::decision::Responses;
-use crate::raft::type_config::{LogId, TypeConfig};
 use crate::status::StoredVote;
 use crate::storage::log_store::ClusterId;
+use crate::types::type_config::{LogId, TypeConfig};
 
 /// Passes a deposed leader's request off as that of the leader who is `known`.
 pub(crate) fn as_of_leader(

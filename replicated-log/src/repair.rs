@@ -3,15 +3,13 @@
 //! `fragments` is what a damaged replica can still read, `recovery` completes that from the peers, `source` is the peers' side, and
 //! `staging` exchanges the files.
 
-mod fragments;
+mod gaps;
 pub(crate) mod recovery;
 pub(crate) mod source;
-pub(crate) mod staging;
+pub(crate) mod stopped;
 
 use seams::Peek;
 use tokio::sync::watch;
-
-pub(crate) use self::fragments::Fragments;
 
 /// Enables automatic repair, and reports on it. Clones share their state.
 ///

@@ -1,8 +1,9 @@
 //! Everything in the data directory: the log and the snapshots.
 
-pub(crate) mod compaction;
 pub(crate) mod directory;
 mod durable;
+pub(crate) mod fragments;
 pub(crate) mod log_store;
+pub(crate) mod progress;
 pub(crate) mod snapshot;
-pub(crate) mod stopped;
+pub(crate) mod staging;

@@ -7,13 +7,13 @@ use std::time::Duration;
 use planted::RepairBug;
 use seams::Peek;
 
-use super::history::History;
 use super::quarantine::Quarantine;
 use crate::NodeId;
 use crate::network::server::Context;
 use crate::network::{proto, wire};
-use crate::raft::type_config::LogId;
 use crate::status::Status;
+use crate::types::history::History;
+use crate::types::type_config::LogId;
 
 const INTERVAL: Duration = Duration::from_millis(500);
 /// Rounds before a dispute is reported. The hash that decides it may only be late.
@@ -137,7 +137,7 @@ pub(crate) async fn run(context: Context) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::raft::type_config::log_id;
+    use crate::types::type_config::log_id;
 
     /// A member whose hash has been `value` since entry 100.
     fn member(release: &str, applied: u64, value: u128) -> proto::Summary {

@@ -9,14 +9,12 @@ use tokio::sync::OnceCell;
 use tokio::time::timeout;
 use tonic::Status;
 
+use crate::NodeId;
 use crate::membership::changes;
 use crate::network::server::Context;
 use crate::network::{Lane, proto, unavailable};
-use crate::raft::type_config::LogId;
-use crate::{LogPosition, NodeId};
-
-/// The leader's term and next index when it issued the incarnation, so that later ones are greater.
-pub(crate) type Incarnation = LogPosition;
+use crate::types::Incarnation;
+use crate::types::type_config::LogId;
 
 /// Time for a reply that needs no disk.
 pub(crate) const DESCRIBE_TIMEOUT: Duration = Duration::from_secs(3);

@@ -7,9 +7,9 @@ use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 
 use crate::network::server::Context;
-use crate::repair::staging::{self, PastRepairs};
 use crate::storage::directory::{Directory, LOG};
 use crate::storage::log_store::codec::{decode_value, encode_value};
+use crate::storage::staging::{self, PastRepairs};
 
 /// In the log's directory, so that it moves aside with the log.
 const FILE: &str = "quarantine";

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use crate::NodeId;
-use crate::raft::type_config::LogId;
+use crate::types::type_config::LogId;
 
 /// The last entry that a member has acknowledged to the leader of a term.
 #[derive(Clone, Copy, Debug, PartialEq)]

@@ -8,10 +8,10 @@ use tokio::time::{sleep, timeout};
 
 use super::memory;
 use crate::network::server::Context;
-use crate::repair::staging::{self, PastRepairs};
 use crate::status::counters::Event;
 use crate::storage::directory::{Directory, LOG, SNAPSHOTS, if_present};
 use crate::storage::log_store::{OpenError, checkpoint};
+use crate::storage::staging::{self, PastRepairs};
 
 /// A start reads everything too.
 const INTERVAL: Duration = Duration::from_secs(12 * 3600);

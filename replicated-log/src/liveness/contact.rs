@@ -15,7 +15,7 @@ use tokio::time::Instant;
 
 use crate::NodeId;
 use crate::config::Timers;
-use crate::raft::type_config::Vote;
+use crate::types::type_config::Vote;
 
 /// Silence after which a leader is no longer named, in longest election timeouts: time for the others to elect and announce another,
 /// some times over, so that a slow machine does not forget a leader that is there.
@@ -276,7 +276,7 @@ mod tests {
     use tokio::time::advance;
 
     use super::*;
-    use crate::raft::type_config::vote;
+    use crate::types::type_config::vote;
 
     const fn millis(count: u64) -> Duration {
         Duration::from_millis(count)

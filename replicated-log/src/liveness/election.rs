@@ -25,9 +25,9 @@ use super::report::{Report, conditions};
 use crate::NodeId;
 use crate::log::Raft;
 use crate::network::{Peers, parse_log_id, proto};
-use crate::raft::type_config::{self, LogId, TypeConfig, Vote};
 use crate::status::Status;
 use crate::status::counters::Cause;
+use crate::types::type_config::{self, LogId, TypeConfig, Vote};
 
 /// Time for a reply to a poll or a nomination.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(2);
@@ -348,7 +348,7 @@ impl Elector {
 mod tests {
     use super::*;
     use crate::fixture;
-    use crate::raft::type_config::{log_id, vote};
+    use crate::types::type_config::{log_id, vote};
 
     /// A follower of member 1 in term 1 that misses it.
     fn voter(node_id: NodeId, last_index: u64) -> Answer {

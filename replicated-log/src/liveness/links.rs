@@ -7,12 +7,12 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::majority;
-use super::recent::Recent;
 use super::report::Report;
 use crate::NodeId;
 use crate::config::Timers;
-use crate::raft::type_config::Vote;
 use crate::status::Status;
+use crate::types::recent::Recent;
+use crate::types::type_config::Vote;
 
 /// Interval of the probes to members other than the leader, unless the heartbeat interval is longer.
 const SLOW_INTERVAL: Duration = Duration::from_millis(200);

@@ -17,8 +17,8 @@ use tonic::Code;
 use super::report::{Report, conditions};
 use crate::NodeId;
 use crate::network::{Lane, Peers, proto, reason};
-use crate::raft::type_config::Vote;
 use crate::status::Status;
+use crate::types::type_config::Vote;
 
 /// Time to open the stream, and for a reply of an older release. A dead connection is found sooner, by its keepalive.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(10);

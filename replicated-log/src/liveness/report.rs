@@ -6,9 +6,9 @@ use std::time::Duration;
 use super::contact::Conditions;
 use crate::NodeId;
 use crate::network::{Peers, proto, wire};
-use crate::raft::type_config::Vote;
 use crate::status::Status;
 use crate::storage::log_store::DiskSpeed;
+use crate::types::type_config::Vote;
 
 /// The state of one member at one moment.
 #[derive(Clone, Debug, Default, PartialEq)]

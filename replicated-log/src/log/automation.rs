@@ -8,8 +8,8 @@ use crate::NodeId;
 use crate::autopilot::controls::OPERATOR;
 use crate::autopilot::{AutopilotEvent, AutopilotStatus, Defect};
 use crate::network::proto::Controls;
-use crate::raft::state_machine::StateMachine;
 use crate::repair::Repair;
+use crate::types::state_machine::StateMachine;
 
 impl<S: StateMachine> ReplicatedLog<S> {
     /// Tells the autopilot what would make each voter a worse leader, this one included. It acts on that while this replica leads.

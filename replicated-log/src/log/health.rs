@@ -9,12 +9,12 @@ use seams::Peek;
 use super::ReplicatedLog;
 use crate::NodeId;
 use crate::integrity::Integrity;
-use crate::integrity::history::History;
 use crate::liveness::handover;
 use crate::liveness::report::Report;
 use crate::network::Peers;
-use crate::raft::state_machine::StateMachine;
 use crate::status::Status;
+use crate::types::history::History;
+use crate::types::state_machine::StateMachine;
 
 /// Leaderships in [`ReplicatedLog::history`].
 const HISTORY_SPANS: usize = 16;

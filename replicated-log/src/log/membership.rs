@@ -7,7 +7,7 @@ use crate::NodeId;
 use crate::error::MembershipError;
 use crate::membership::changes::{add_learner, promote, remove, transfer_leadership};
 use crate::membership::versions;
-use crate::raft::state_machine::StateMachine;
+use crate::types::state_machine::StateMachine;
 
 impl<S: StateMachine> ReplicatedLog<S> {
     /// Adds a node that receives the log without voting. `address` is its `host:port`. Adding it again does nothing; an id that

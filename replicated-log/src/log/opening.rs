@@ -15,17 +15,17 @@ use crate::integrity::quarantine::Quarantine;
 use crate::membership::restore::{self, Origin};
 use crate::membership::start::decision::{Decision, Situation, Stored};
 use crate::network::proto::Controls;
-use crate::raft::erased::ViewFormat;
 use crate::raft::state_machine::APPLY_PANICKED;
-use crate::raft::type_config::{LogId, TypeConfig};
 use crate::repair::Repair;
 use crate::repair::recovery::{self, Damage};
-use crate::repair::staging::{self, PastRepairs};
 use crate::storage::directory::{Directory, LOG, SNAPSHOTS};
 use crate::storage::log_store::memory::ModelTrees;
 use crate::storage::log_store::{LogDisk, LogStore, NodeRecord, OpenError, Recovered, sled};
-use crate::storage::snapshot::SnapshotStore;
+use crate::storage::snapshot::{SnapshotStore, check_snapshot};
+use crate::storage::staging::{self, PastRepairs};
 use crate::storage::{log_store, snapshot};
+use crate::types::erased::ViewFormat;
+use crate::types::type_config::TypeConfig;
 
 /// A killed predecessor gets 10 s to release the lock.
 const LOCK_TRIES: u32 = 200;
@@ -174,26 +174,6 @@ fn assess(data: &Directory, node: &NodeRecord, format: ViewFormat, reason: Strin
         restored,
         needs_operator: matches!(quarantine, Some(Quarantine::Conflict(_))),
     })
-}
-
-/// What was purged from the log must be in the snapshot, which covers the entries up to `covered`.
-pub(crate) fn check_snapshot(recovered: &Recovered, covered: Option<LogId>) -> Result<(), OpenError> {
-    if covered.is_some() && recovered.cluster.is_none() {
-        return Err(OpenError::Damaged("there is a snapshot but no log".into()));
-    }
-    if let Some(purged) = recovered.purged
-        && covered.is_none_or(|covered| covered < purged)
-    {
-        let covered = covered.map_or("there is none".to_owned(), |covered| {
-            format!("it ends at index {}", covered.index)
-        });
-        let reason = format!(
-            "the log is purged up to index {} but the snapshot does not reach that far: {covered}",
-            purged.index
-        );
-        return Err(OpenError::Damaged(reason));
-    }
-    Ok(())
 }
 
 /// The core checks that the log and the snapshot fit together.

@@ -38,8 +38,8 @@ use crate::config::ReplicaConfig;
 use crate::error::ReadError;
 use crate::log::Raft;
 use crate::network::Peers;
-use crate::raft::type_config::{LogId, Membership, StoredMembership, TypeConfig, Vote};
 use crate::status::Status;
+use crate::types::type_config::{LogId, Membership, StoredMembership, TypeConfig, Vote};
 
 /// Reads that wait for the next round at most; whoever comes later waits to be let in.
 const READS_MAX: usize = 4096;
@@ -247,7 +247,7 @@ mod tests {
     use std::collections::BTreeMap;
 
     use super::*;
-    use crate::raft::type_config::Node;
+    use crate::types::type_config::Node;
 
     #[test]
     fn a_quorum_is_a_majority_of_both_the_old_and_the_new_voters() {

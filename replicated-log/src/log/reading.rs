@@ -9,8 +9,8 @@ use seams::Peek;
 use super::ReplicatedLog;
 use crate::LogPosition;
 use crate::error::ReadError;
-use crate::raft::state_machine::StateMachine;
-use crate::raft::type_config::position;
+use crate::types::state_machine::StateMachine;
+use crate::types::type_config::position;
 
 impl<S: StateMachine> ReplicatedLog<S> {
     /// Waits until everything that was committed when this was called is applied on this replica, and returns up to

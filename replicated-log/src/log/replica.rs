@@ -22,15 +22,15 @@ use crate::membership::{start, versions, whereabouts};
 use crate::network::{Peers, server};
 use crate::proposals::batcher::{Pause, Proposer, batcher};
 use crate::proposals::waiting::Waiting;
-use crate::raft::erased::AnyMachine;
+use crate::raft::compaction;
 use crate::raft::options::raft_options;
-use crate::raft::runtime;
 use crate::raft::state_machine::Machine;
-use crate::raft::type_config::Vote;
 use crate::status::{Role, Status};
-use crate::storage::compaction;
 use crate::storage::log_store::{Format, LogStore};
 use crate::storage::snapshot::SnapshotStore;
+use crate::types::erased::AnyMachine;
+use crate::types::runtime;
+use crate::types::type_config::Vote;
 
 /// For how long a stop waits for what still runs.
 const STOP_PATIENCE: Duration = Duration::from_secs(5);

@@ -8,7 +8,7 @@ use seams::Peek;
 
 use super::ReplicatedLog;
 use crate::NodeId;
-use crate::raft::state_machine::StateMachine;
+use crate::types::state_machine::StateMachine;
 
 /// What a member says of itself. Older programs leave out what is optional here.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -17,13 +17,13 @@ use super::Raft;
 use crate::NodeId;
 use crate::config::ReplicaConfig;
 use crate::membership::changes::silent_for;
-use crate::membership::removed::{REMOVED, members, removed_ids};
 use crate::network::Peers;
-use crate::raft::type_config::{LogId, TypeConfig, Vote, position};
 use crate::status::counters::Event;
 use crate::status::notices::Matter;
 use crate::status::{Role, Status, StoredVote};
 use crate::storage::log_store::{LogStore, StorageHealth};
+use crate::types::removed::{REMOVED, members, removed_ids};
+use crate::types::type_config::{LogId, TypeConfig, Vote, position};
 
 /// Those who watch the status are woken at most this often for the mere progress of the log: it changes several times with each
 /// write, and most of them are on other threads. Whoever looks sees it at once.

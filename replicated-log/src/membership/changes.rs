@@ -11,19 +11,19 @@ use openraft::metrics::RaftMetrics;
 use openraft::{ChangeMembers, Instant as _, Precondition};
 use tokio::time::Instant;
 
-use super::removed::{self, Annotations, REMOVED, members, removed_ids};
 use super::start::LAG_MAX;
 use crate::NodeId;
 use crate::autopilot::check_change;
 use crate::error::MembershipError;
-use crate::integrity::incarnation::Incarnation;
 use crate::liveness::{endings, handover};
 use crate::log::Raft;
 use crate::network::Peers;
 use crate::proposals::batcher::Pause;
-use crate::raft::type_config::{Membership, Node, StoredMembership, TypeConfig};
 use crate::status::Status;
 use crate::status::counters::Event;
+use crate::types::Incarnation;
+use crate::types::removed::{self, Annotations, REMOVED, members, removed_ids};
+use crate::types::type_config::{Membership, Node, StoredMembership, TypeConfig};
 
 /// For how long a change of the membership may take: its entry and what is ahead of it.
 const CHANGE_PATIENCE: Duration = Duration::from_secs(10);

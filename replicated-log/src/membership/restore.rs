@@ -14,26 +14,10 @@ use crate::network::proto;
 use crate::status::Status;
 use crate::storage::directory::Directory;
 use crate::storage::log_store::ClusterId;
+use crate::types::state_machine::Restore;
 
 const MARKER_PREFIX: &str = "restored.";
 const RETRY_PAUSE: Duration = Duration::from_secs(10);
-
-/// Says that a state began as a copy of another cluster's. The ids are the application's own.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Restore {
-    id: String,
-    replaced: String,
-}
-
-impl Restore {
-    /// Of the cluster `id`, which has replaced the cluster `replaced`.
-    pub fn new(id: impl Into<String>, replaced: impl Into<String>) -> Restore {
-        Restore {
-            id: id.into(),
-            replaced: replaced.into(),
-        }
-    }
-}
 
 /// Whether this replica's cluster is a restore. Clones share their state.
 #[derive(Clone, Default)]

@@ -19,10 +19,10 @@ use super::connections::Lane;
 use super::peers::Peers;
 use super::{commits, proto, screening, wire};
 use crate::NodeId;
-use crate::membership::removed::REMOVED;
-use crate::raft::type_config::{Node, Snapshot, TypeConfig, Vote, payload_bytes};
 use crate::status::counters::Event;
 use crate::storage::snapshot::{FRAME_BYTES, Image, SnapshotData};
+use crate::types::removed::REMOVED;
+use crate::types::type_config::{Node, Snapshot, TypeConfig, Vote, payload_bytes};
 
 /// Pause before an unreachable peer is tried again; constant, because a restarted peer shall be found at once.
 const BACKOFF: Duration = Duration::from_millis(20);

@@ -16,7 +16,7 @@ use openraft::raft::AppendEntriesRequest;
 use tokio::time::Instant;
 
 use crate::NodeId;
-use crate::raft::type_config::{LogId, TypeConfig};
+use crate::types::type_config::{LogId, TypeConfig};
 
 /// The votes that this replica was granted last.
 #[derive(Debug, Default)]
@@ -94,7 +94,7 @@ mod tests {
 
     use super::*;
     use crate::fixture;
-    use crate::raft::type_config::{log_id, vote};
+    use crate::types::type_config::{log_id, vote};
 
     fn request(term: u64, indexes: std::ops::RangeInclusive<u64>) -> AppendEntriesRequest<TypeConfig> {
         let previous = log_id(1, indexes.start() - 1);

@@ -15,14 +15,15 @@ use super::snapshot_receiver::SnapshotReceiver;
 use super::{identity, proto, screening, wire};
 use crate::NodeId;
 use crate::error::ReadError;
-use crate::integrity::incarnation::{self, Incarnation};
+use crate::integrity::incarnation::{self};
 use crate::liveness::election::vote_despite_lease;
 use crate::liveness::report::Report;
 use crate::log::health::heard_leader;
-use crate::membership::removed::{self, Annotations, removed_ids};
 use crate::membership::versions::Support;
 use crate::status::counters::{Cause, Event};
 use crate::storage::log_store::{ClusterId, ClusterRecord};
+use crate::types::Incarnation;
+use crate::types::removed::{self, Annotations, removed_ids};
 
 pub(super) struct PeerService {
     context: Context,

@@ -37,9 +37,9 @@ use crate::liveness::links::Links;
 use crate::liveness::standing::Standing;
 use crate::membership::start::callers::Callers;
 use crate::membership::versions::{Support, Versions};
-use crate::raft::type_config::{LogId, Vote};
 use crate::status::notices::Notices;
 use crate::storage::log_store::{ClusterId, LogStore};
+use crate::types::type_config::{LogId, Vote};
 
 /// A question to a peer was not answered.
 #[derive(Clone, Debug, thiserror::Error)]

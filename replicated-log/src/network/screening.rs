@@ -7,12 +7,12 @@ use tonic::metadata::MetadataMap;
 use super::identity::{INCARNATION, PROGRESS};
 use super::{Peers, identity, proto, unavailable, wire};
 use crate::NodeId;
-use crate::integrity::history::History;
 use crate::integrity::quarantine::Quarantine;
-use crate::integrity::{Progress, trusts_older_images};
 use crate::liveness::report::Report;
-use crate::membership::removed;
-use crate::raft::type_config::{LogId, TypeConfig, Vote};
+use crate::storage::progress::{Progress, trusts_older_images};
+use crate::types::history::History;
+use crate::types::removed;
+use crate::types::type_config::{LogId, TypeConfig, Vote};
 
 /// Tells the callee what [`call`] needs to find out that its directory is outdated.
 pub(super) fn attach_expectations(peers: &Peers, to: NodeId, metadata: &mut MetadataMap) -> Result<(), Status> {

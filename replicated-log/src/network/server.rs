@@ -30,11 +30,11 @@ use crate::liveness::election::Elector;
 use crate::log::Raft;
 use crate::log::read_index::ReadIndex;
 use crate::proposals::batcher::{Pause, Proposer};
-use crate::raft::erased::ViewFormat;
 use crate::repair::source::{Damaged, Source};
 use crate::status::Status;
 use crate::storage::log_store::LogStore;
 use crate::storage::snapshot::SnapshotStore;
+use crate::types::erased::ViewFormat;
 
 /// Connections at once; each peer has up to five. More are closed at once.
 const CONNECTIONS_MAX: usize = 1024;

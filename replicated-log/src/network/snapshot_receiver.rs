@@ -9,9 +9,9 @@ use super::peer_service::unavailable;
 use super::proto::snapshot_chunk::Part;
 use super::server::Context;
 use super::{proto, screening, wire};
-use crate::raft::type_config::Vote;
 use crate::status::counters::Event;
 use crate::storage::snapshot::{Image, ImageWriter, SnapshotData};
+use crate::types::type_config::Vote;
 
 pub(super) struct SnapshotReceiver {
     context: Context,

@@ -5,9 +5,11 @@ use openraft::raft::{AppendEntriesRequest, AppendError, AppendResult, VoteReques
 use tonic::Status;
 
 use super::proto;
-use crate::integrity::incarnation::Incarnation;
-use crate::raft::codec::{decode_entry, encode_entry};
-use crate::raft::type_config::{self, LogId, TypeConfig, Vote, checksum, payload_bytes};
+use crate::storage::progress::Progress;
+use crate::types::Incarnation;
+use crate::types::codec::{decode_entry, encode_entry};
+use crate::types::history::{History, Span};
+use crate::types::type_config::{self, LogId, TypeConfig, Vote, checksum, payload_bytes};
 
 pub(crate) fn log_id(log_id: &LogId) -> proto::LogId {
     proto::LogId {
@@ -143,4 +145,54 @@ pub(super) fn parse_append_reply(reply: proto::AppendReply) -> Result<AppendResu
         }),
         Reply::HigherVote(higher) => Err(AppendError::HigherVote(parse_vote(Some(higher))?)),
     })
+}
+
+impl From<History> for proto::History {
+    fn from(history: History) -> Self {
+        let spans = history
+            .spans
+            .iter()
+            .flat_map(|span| [span.term, span.origin, span.first, span.last]);
+        proto::History {
+            start: history.start,
+            committed: history.committed,
+            end: history.end,
+            spans: spans.collect(),
+        }
+    }
+}
+
+impl From<&proto::History> for History {
+    fn from(history: &proto::History) -> Self {
+        let span = |&[term, origin, first, last]: &[u64; 4]| Span {
+            term,
+            origin,
+            first,
+            last,
+        };
+        History {
+            start: history.start,
+            committed: history.committed,
+            end: history.end,
+            spans: history.spans.as_chunks().0.iter().map(span).collect(),
+        }
+    }
+}
+
+impl From<Progress> for proto::Progress {
+    fn from(progress: Progress) -> Self {
+        proto::Progress {
+            term: progress.term,
+            committed: progress.committed.as_ref().map(log_id),
+        }
+    }
+}
+
+impl From<proto::Progress> for Progress {
+    fn from(progress: proto::Progress) -> Self {
+        Progress {
+            term: progress.term,
+            committed: progress.committed.map(parse_log_id),
+        }
+    }
 }

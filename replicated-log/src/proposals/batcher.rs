@@ -29,9 +29,9 @@ use crate::NodeId;
 use crate::error::{ProposeError, QueueFull};
 use crate::log::Raft;
 use crate::network::Peers;
-use crate::raft::type_config::CommandGroup;
 use crate::status::Status;
 use crate::status::counters::Event;
+use crate::types::type_config::CommandGroup;
 
 /// Commands of one entry at most: some milliseconds of apply.
 const GROUP_COMMANDS_MAX: usize = 1024;

@@ -8,8 +8,8 @@ use std::sync::{Mutex, PoisonError};
 
 use crate::Applied;
 use crate::error::ProposeError;
-use crate::raft::erased::Outcome;
-use crate::raft::type_config::CommandGroup;
+use crate::types::erased::Outcome;
+use crate::types::type_config::CommandGroup;
 
 /// Called exactly once with the fate of one command.
 pub(crate) type Reply = Box<dyn FnOnce(Result<Applied<Outcome>, ProposeError>) + Send>;

@@ -1,4 +1,4 @@
-//! The state machine: the trait its owner implements, and the adapter that feeds it with committed entries.
+//! The adapter that feeds the state machine with committed entries.
 //!
 //! openraft calls the adapter from one place, in log order. The adapter counts positions, answers the proposers and
 //! hands out frozen views; it never looks into a command.
@@ -13,16 +13,18 @@ use openraft::storage::{EntryResponder, RaftStateMachine};
 use openraft::{EntryPayload, RaftSnapshotBuilder};
 use planted::{Bug, RepairBug, is_planted};
 
-use super::erased::{AnyMachine, Outcome, View, ViewFormat};
-use super::type_config::{CommandGroup, Entry, LogId, Snapshot, SnapshotMeta, StoredMembership, TypeConfig, position};
+use crate::Applied;
 use crate::integrity::hashes::Hashes;
-use crate::integrity::history::History;
-use crate::membership::restore::{Origin, Restore};
+use crate::membership::restore::Origin;
 use crate::membership::versions::Versions;
 use crate::proposals::waiting::{Reply, Waiting};
 use crate::status::counters::{Counters, Event};
 use crate::storage::snapshot::{Image, SnapshotData, SnapshotStore};
-use crate::{Applied, LogPosition};
+use crate::types::erased::{AnyMachine, Outcome, View, ViewFormat};
+use crate::types::history::History;
+use crate::types::type_config::{
+    CommandGroup, Entry, LogId, Snapshot, SnapshotMeta, StoredMembership, TypeConfig, position,
+};
 
 /// Tells a defect of the state machine from damage; openraft keeps only the text of an error.
 pub(crate) const APPLY_PANICKED: &str = "the state machine panicked at log entry";
@@ -34,65 +36,7 @@ const INLINE_WORK_MAX: usize = 256 << 10;
 /// What a command costs besides its bytes.
 const COMMAND_WORK: usize = 1 << 10;
 
-/// Replicated state.
-///
-/// All calls come in log order, one at a time, from one task that also is Raft's apply path: none may block. A small
-/// command that takes long belongs into [`seams::block_in_place`].
-pub trait StateMachine: Send + Sync + 'static {
-    /// What the proposer of a command gets back. Stays on the replica that proposed it.
-    type Outcome: Send + 'static;
-
-    /// The state at one moment. Cheap to clone, never changes.
-    type View: Clone + Send + Sync + 'static;
-
-    /// Applies one committed command. Must be pure, total and deterministic: the same commands give the same state on
-    /// every replica, and no bytes make it panic. The commands of one entry share a position and come in order.
-    fn apply(&mut self, position: LogPosition, command: &[u8]) -> Self::Outcome;
-
-    /// Called after each batch of entries, before the proposers of its commands get their outcomes. `upto` is the last
-    /// entry of the batch; it may be one without commands.
-    fn applied(&mut self, upto: LogPosition);
-
-    /// The state now.
-    fn view(&self) -> Self::View;
-
-    /// Writes a view. Runs on a background thread.
-    fn write_snapshot(view: &Self::View, out: &mut dyn io::Write) -> io::Result<()>;
-
-    /// Reads what [`StateMachine::write_snapshot`] wrote, all of it. Runs on a background thread; damage was already
-    /// ruled out by checksums.
-    fn read_snapshot(input: &mut dyn io::Read) -> io::Result<Self::View>;
-
-    /// Fails if [`StateMachine::read_snapshot`] would. No log is purged for a snapshot before this has accepted it, so it should
-    /// compute the state's hash again. Override it to do without a second copy of the state.
-    fn verify_snapshot(input: &mut dyn io::Read) -> io::Result<()>
-    where
-        Self: Sized,
-    {
-        Self::read_snapshot(input).map(drop)
-    }
-
-    /// Replaces the whole state by `view`, which is the state after the entry `upto`.
-    fn install(&mut self, upto: LogPosition, view: Self::View);
-
-    /// The version that the applied commands have agreed on: a replica whose program supports less cannot join. Only grows.
-    fn version(&self) -> u32 {
-        0
-    }
-
-    /// Set, for good, if the state began as a copy of another cluster's. This replica then never exits in favor of another cluster,
-    /// and is never repaired from one.
-    fn restore(&self) -> Option<Restore> {
-        None
-    }
-
-    /// A hash of the state, which the replicas compare. Called after every entry, so it must be cheap.
-    fn state_hash(&self) -> Option<u128> {
-        None
-    }
-}
-
-/// Feeds a [`StateMachine`] with what openraft has committed.
+/// Feeds a [`StateMachine`](crate::StateMachine) with what openraft has committed.
 pub(crate) struct Machine {
     machine: Box<dyn AnyMachine>,
     applied: Option<LogId>,

@@ -17,21 +17,22 @@ use tokio_util::sync::CancellationToken;
 use tonic::{Code, Status};
 
 use self::transfer::Peer;
-use super::Fragments;
 use super::source::Damaged;
-use super::staging::{self, PastRepairs};
 use crate::autopilot::controls::ControlStore;
 use crate::config::ReplicaConfig;
 use crate::error::StartError;
-use crate::integrity::history::History;
-use crate::membership::{removed, restore};
+use crate::membership::restore;
 use crate::network::{Connections, reason, server};
-use crate::raft::erased::ViewFormat;
-use crate::raft::type_config;
 use crate::status::notices::{Matter, Notices};
 use crate::storage::directory::{Directory, LOG, SNAPSHOTS};
+use crate::storage::fragments::Fragments;
 use crate::storage::log_store::{self, ClusterId, ClusterRecord};
 use crate::storage::snapshot::SnapshotStore;
+use crate::storage::staging::{self, PastRepairs};
+use crate::types::erased::ViewFormat;
+use crate::types::history::History;
+use crate::types::removed;
+use crate::types::type_config;
 
 const RETRY_MIN: Duration = Duration::from_millis(100);
 const RETRY_MAX: Duration = Duration::from_secs(2);

@@ -10,20 +10,22 @@ use seams::Peek;
 use tokio::sync::watch;
 use tonic::{Request, Response, Status};
 
-use super::{Fragments, Repair};
+use super::Repair;
 use crate::NodeId;
 use crate::autopilot::controls::ControlStore;
-use crate::integrity::history::History;
-use crate::integrity::incarnation::{self, Incarnation, duplicate};
-use crate::membership::removed;
+use crate::integrity::incarnation::{self, duplicate};
 use crate::network::proto::{self, repair_server};
 use crate::network::server::Context;
 use crate::network::{unavailable, wire};
-use crate::raft::codec::encode_entry;
-use crate::raft::type_config::{Entry, LogId};
 use crate::storage::directory::Directory;
+use crate::storage::fragments::Fragments;
 use crate::storage::log_store::NodeRecord;
 use crate::storage::snapshot::{FRAME_BYTES, Image};
+use crate::types::Incarnation;
+use crate::types::codec::encode_entry;
+use crate::types::history::History;
+use crate::types::removed;
+use crate::types::type_config::{Entry, LogId};
 
 /// Addresses that a damaged replica remembers.
 const ADDRESSES_MAX: usize = 64;

@@ -6,8 +6,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use crate::NodeId;
-use crate::membership::removed::members;
-use crate::raft::type_config::{Membership, Vote};
+use crate::types::removed::members;
+use crate::types::type_config::{Membership, Vote};
 
 macro_rules! events {
     ($($event:ident = $name:literal, $what:literal;)*) => {
@@ -207,7 +207,7 @@ mod tests {
     use std::collections::{BTreeMap, BTreeSet};
 
     use super::*;
-    use crate::raft::type_config::{Node, vote};
+    use crate::types::type_config::{Node, vote};
 
     fn counted(counters: &Counters) -> Vec<(&'static str, u64)> {
         let happened = counters.all().filter(|(_, count)| *count > 0);

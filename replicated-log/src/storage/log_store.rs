@@ -51,9 +51,9 @@ pub(crate) use self::salvage::salvage;
 pub(crate) use self::sync_times::DiskSpeed;
 pub(crate) use self::writer::StorageHealth;
 use self::writer::{Done, Job, Writer};
-use crate::integrity::Progress;
-use crate::raft::type_config::{Entry, IoFlushed, LogId, TypeConfig, Vote};
 use crate::status::counters::{Counters, Event};
+use crate::storage::progress::Progress;
+use crate::types::type_config::{Entry, IoFlushed, LogId, TypeConfig, Vote};
 
 /// One change of what is on disk.
 #[derive(Clone, Debug)]

@@ -18,9 +18,10 @@ use tokio_util::task::TaskTracker;
 
 pub(crate) use self::format::FRAME_BYTES;
 use super::directory::{Directory, File, if_present};
-use crate::integrity::history::History;
-use crate::raft::erased::{View, ViewFormat};
-use crate::raft::type_config::SnapshotMeta;
+use super::log_store::{OpenError, Recovered};
+use crate::types::erased::{View, ViewFormat};
+use crate::types::history::History;
+use crate::types::type_config::{LogId, SnapshotMeta};
 
 /// Ending of a snapshot that counts.
 pub(crate) const FINAL: &str = ".snapshot";
@@ -340,6 +341,26 @@ pub(crate) fn newest_if_intact<T>(
         Err(error) if error.kind() == io::ErrorKind::InvalidData => Ok(None),
         checked => checked,
     }
+}
+
+/// What was purged from the log must be in the snapshot, which covers the entries up to `covered`.
+pub(crate) fn check_snapshot(recovered: &Recovered, covered: Option<LogId>) -> Result<(), OpenError> {
+    if covered.is_some() && recovered.cluster.is_none() {
+        return Err(OpenError::Damaged("there is a snapshot but no log".into()));
+    }
+    if let Some(purged) = recovered.purged
+        && covered.is_none_or(|covered| covered < purged)
+    {
+        let covered = covered.map_or("there is none".to_owned(), |covered| {
+            format!("it ends at index {}", covered.index)
+        });
+        let reason = format!(
+            "the log is purged up to index {} but the snapshot does not reach that far: {covered}",
+            purged.index
+        );
+        return Err(OpenError::Damaged(reason));
+    }
+    Ok(())
 }
 
 fn file_name(meta: &SnapshotMeta) -> String {

@@ -23,9 +23,9 @@ use super::{DECIDE_TIMEOUT, ROUND_PAUSE};
 use crate::NodeId;
 use crate::error::StartError;
 use crate::network::server::Context;
-use crate::raft::type_config::Node;
 use crate::status::counters::{Cause, Event};
 use crate::storage::log_store::ClusterId;
+use crate::types::type_config::Node;
 
 /// Time between two lines in the log about a founder that has not begun.
 const FIRST_ENTRY_PATIENCE: Duration = Duration::from_secs(5);

@@ -11,8 +11,8 @@ use crate::error::StartError;
 use crate::membership::restore;
 use crate::network::parse_log_id;
 use crate::network::proto::IdentifyReply;
-use crate::raft::type_config::LogId;
 use crate::storage::log_store::ClusterId;
+use crate::types::type_config::LogId;
 
 /// What the data directory holds.
 #[derive(Clone, Debug)]

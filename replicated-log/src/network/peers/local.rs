@@ -10,12 +10,12 @@ use tokio::sync::watch;
 
 use super::Peers;
 use crate::NodeId;
-use crate::integrity::history::History;
 use crate::integrity::reverts::Acknowledged;
 use crate::log::Raft;
-use crate::membership::removed::Annotations;
-use crate::raft::type_config::{StoredMembership, TypeConfig};
 use crate::status::Status;
+use crate::types::history::History;
+use crate::types::removed::Annotations;
+use crate::types::type_config::{StoredMembership, TypeConfig};
 
 pub(super) struct Watches {
     status: watch::Receiver<Status>,

@@ -9,13 +9,13 @@ use tonic::{Status, Streaming};
 
 use super::{Failure, Recovery};
 use crate::NodeId;
-use crate::integrity::history::History;
 use crate::integrity::incarnation::DESCRIBE_TIMEOUT;
 use crate::network::{Lane, parse_log_id, proto, unavailable, wire};
-use crate::raft::codec::decode_entry;
-use crate::repair::Fragments;
+use crate::storage::fragments::Fragments;
 use crate::storage::log_store::{ClusterId, ClusterRecord, Format};
 use crate::storage::snapshot::SnapshotStore;
+use crate::types::codec::decode_entry;
+use crate::types::history::History;
 
 /// Time for the next message: the largest entry on the slowest link. A peer that is gone is noticed much sooner.
 const MESSAGE_TIMEOUT: Duration = Duration::from_secs(300);

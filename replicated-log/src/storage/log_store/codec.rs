@@ -12,8 +12,8 @@ use bytes::{Buf, BufMut, Bytes};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use crate::raft::codec::{CodecError, decode_entry, encode_entry};
-use crate::raft::type_config::{Entry, payload_bytes};
+use crate::types::codec::{CodecError, decode_entry, encode_entry};
+use crate::types::type_config::{Entry, payload_bytes};
 
 /// Version of the records below.
 const RECORD_VERSION: u8 = 2;
@@ -177,7 +177,7 @@ mod tests {
     use openraft::EntryPayload;
 
     use super::*;
-    use crate::raft::type_config::{CommandGroup, log_id};
+    use crate::types::type_config::{CommandGroup, log_id};
 
     fn entries() -> Vec<Entry> {
         (0..5)

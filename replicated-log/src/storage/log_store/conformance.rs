@@ -12,9 +12,10 @@ use tempfile::TempDir;
 use super::{LogStore, MemoryStore, NodeRecord, sled};
 use crate::LogPosition;
 use crate::proposals::waiting::Waiting;
-use crate::raft::state_machine::{Machine, StateMachine};
-use crate::raft::type_config::TypeConfig;
+use crate::raft::state_machine::Machine;
 use crate::storage::snapshot::SnapshotStore;
+use crate::types::state_machine::StateMachine;
+use crate::types::type_config::TypeConfig;
 
 /// Keeps every command under its position.
 #[derive(Debug, Default)]
@@ -59,7 +60,7 @@ fn node() -> NodeRecord {
 fn machine(snapshots: SnapshotStore) -> Machine {
     let counters = crate::Counters::default();
     Machine::new(
-        crate::raft::erased::erase(Recorder::default()),
+        crate::types::erased::erase(Recorder::default()),
         Arc::new(Waiting::new(0)),
         Arc::new(snapshots),
         counters,

@@ -5,7 +5,7 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 
 use crate::NodeId;
-use crate::integrity::incarnation::Incarnation;
+use crate::types::Incarnation;
 
 /// Names one cluster among all that ever were: minted at its founding, carried by every message between replicas.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]

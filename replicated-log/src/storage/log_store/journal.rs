@@ -20,8 +20,8 @@ use super::codec::{decode_record, decode_value, encode_record, encode_value, fra
 use super::damage::damaged;
 use super::keys::Format;
 use super::layout::{Layout, OpenError, Trees, VALUE_BYTES_MAX};
-use crate::raft::type_config::{Entry, LogId, Vote, payload_bytes};
 use crate::storage::directory::{Directory, File};
+use crate::types::type_config::{Entry, LogId, Vote, payload_bytes};
 
 pub(super) const JOURNAL_FILE: &str = "journal";
 /// Large enough that emptying it is a small part of what appends of some ten kB cost.

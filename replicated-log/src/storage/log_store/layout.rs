@@ -22,9 +22,9 @@ use super::codec::{PART_HEADER_BYTES, RecordError, encode_record, encode_value, 
 use super::keys::{Format, LogKey};
 use super::large::{LargeValues, Place};
 use super::{Change, keys};
-use crate::raft::codec::CodecError;
-use crate::raft::type_config::{Entry, LogId, Vote};
 use crate::storage::directory::Directory;
+use crate::types::codec::CodecError;
+use crate::types::type_config::{Entry, LogId, Vote};
 
 /// The file that holds the trees.
 pub(crate) const TREES_FILE: &str = "db";

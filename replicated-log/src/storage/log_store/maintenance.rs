@@ -10,11 +10,11 @@ use super::memory::ModelTrees;
 use super::sled::SledTrees;
 use super::writer::{Done, Job, closed};
 use super::{Change, LogStore, NodeRecord, OpenError, Recovered};
-use crate::integrity::history::History;
-use crate::integrity::incarnation::Incarnation;
-use crate::raft::type_config::{LogId, position};
-use crate::repair::staging;
 use crate::storage::directory::{Directory, LOG};
+use crate::storage::staging;
+use crate::types::Incarnation;
+use crate::types::history::History;
+use crate::types::type_config::{LogId, position};
 
 /// Writes a whole log into a new directory, durably. Blocks.
 pub(crate) fn create(directory: &Directory, node: &NodeRecord, log: &Recovered) -> Result<(), OpenError> {

@@ -7,7 +7,7 @@ use std::ops::{Bound, RangeBounds};
 use openraft::RaftLogReader;
 
 use super::LogStore;
-use crate::raft::type_config::{Entry, TypeConfig, Vote, payload_bytes};
+use crate::types::type_config::{Entry, TypeConfig, Vote, payload_bytes};
 
 /// Bytes of commands sent to a follower in one request, unless a single entry has more. Small enough that requests
 /// flow steadily, large enough that their overhead does not count.

@@ -9,8 +9,8 @@ use super::mark::Mark;
 use super::memory::ModelTrees;
 use super::sled::SledTrees;
 use super::{NodeRecord, keys};
-use crate::repair::Fragments;
 use crate::storage::directory::Directory;
+use crate::storage::fragments::Fragments;
 
 /// Whose log it is, if that is readable, and its readable parts. Blocks.
 pub(crate) fn salvage(directory: &Directory) -> Result<(Option<NodeRecord>, Fragments), OpenError> {

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use crate::liveness::recent::Recent;
+use crate::types::recent::Recent;
 
 /// An idle disk is measured this often, so that one that has become slow or hangs is known before an election needs it.
 const IDLE_INTERVAL: Duration = Duration::from_secs(2);

@@ -16,8 +16,8 @@ use super::delayed::Delay;
 use super::maintenance::Resume;
 use super::sync_times::SyncTimes;
 use super::{Change, Disk};
-use crate::integrity::Progress;
-use crate::raft::type_config::IoFlushed;
+use crate::storage::progress::Progress;
+use crate::types::type_config::IoFlushed;
 
 /// Changes waiting for the disk; whoever comes later waits, and with it all of Raft on this replica. Large enough for
 /// some seconds of a stalled disk while the others form the quorum. The entries are in memory anyway until they are

@@ -10,8 +10,8 @@ use openraft::entry::RaftEntry;
 use super::{SnapshotData, SnapshotStore};
 use crate::fixture;
 use crate::log::Raft;
-use crate::raft::type_config::{Snapshot, SnapshotMeta, StoredMembership, log_id, vote};
 use crate::storage::log_store::delayed::Delay;
+use crate::types::type_config::{Snapshot, SnapshotMeta, StoredMembership, log_id, vote};
 
 /// A follower whose log reaches to entry 4, of which nothing is known to be committed.
 async fn follower(delay: &Delay) -> (Raft, Arc<SnapshotStore>) {

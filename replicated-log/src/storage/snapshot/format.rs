@@ -9,8 +9,8 @@
 
 use std::io::{self, Read, Write};
 
-use crate::integrity::history::History;
-use crate::raft::type_config::SnapshotMeta;
+use crate::types::history::History;
+use crate::types::type_config::SnapshotMeta;
 
 const MAGIC: [u8; 8] = *b"RLOGSNAP";
 const VERSION: u32 = 2;

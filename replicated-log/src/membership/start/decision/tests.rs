@@ -1,6 +1,6 @@
 use super::*;
 use crate::network::proto;
-use crate::raft::type_config::log_id;
+use crate::types::type_config::log_id;
 
 const OURS: &str = "00000000-0000-0000-0000-000000000001";
 const FORMER: &str = "00000000-0000-0000-0000-000000000002";

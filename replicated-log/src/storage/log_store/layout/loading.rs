@@ -12,7 +12,7 @@ use super::super::keys::{Format, LogKey};
 use super::super::large::{LargeValues, Place};
 use super::super::{NodeRecord, Recovered, keys};
 use super::{Layout, Record, Trees, VALUE_BYTES_MAX, record_error};
-use crate::raft::type_config::{Entry, LogId};
+use crate::types::type_config::{Entry, LogId};
 
 /// Why the store cannot be used.
 #[derive(Debug)]

@@ -12,8 +12,8 @@ use seams::Peek;
 
 use super::super::{LogStore, NodeRecord, OpenError, Recovered, StorageHealth};
 use super::MemoryStore;
-use crate::raft::type_config::{self, CommandGroup, Entry, LogId, TypeConfig, Vote};
 use crate::storage::snapshot::SnapshotStore;
+use crate::types::type_config::{self, CommandGroup, Entry, LogId, TypeConfig, Vote};
 
 const LATENCY: Duration = Duration::from_millis(10);
 

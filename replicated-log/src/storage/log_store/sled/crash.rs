@@ -8,7 +8,7 @@ use super::super::codec::encode_value;
 use super::super::layout::OpenError;
 use super::super::{Change, ClusterId, ClusterRecord, Disk, NodeRecord, Recovered, keys};
 use super::{SledDisk, open};
-use crate::raft::type_config::{self, CommandGroup, Entry, LogId};
+use crate::types::type_config::{self, CommandGroup, Entry, LogId};
 
 fn node() -> NodeRecord {
     NodeRecord {

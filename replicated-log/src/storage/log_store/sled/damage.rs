@@ -6,8 +6,8 @@ use std::{fs, panic};
 
 use super::super::{Change, ClusterId, ClusterRecord, Disk, Format, NodeRecord, Recovered};
 use super::open;
-use crate::raft::type_config::{self, CommandGroup, Entry};
 use crate::storage::log_store::layout::OpenError;
+use crate::types::type_config::{self, CommandGroup, Entry};
 
 fn node() -> NodeRecord {
     NodeRecord {

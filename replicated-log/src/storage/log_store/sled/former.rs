@@ -86,7 +86,7 @@ mod tests {
     use super::super::open;
     use super::super::open::open_as_it_is;
     use super::*;
-    use crate::raft::type_config::{CommandGroup, Entry, log_id, vote};
+    use crate::types::type_config::{CommandGroup, Entry, log_id, vote};
 
     fn node() -> NodeRecord {
         NodeRecord {

@@ -20,7 +20,7 @@ use tempfile::TempDir;
 
 use super::super::{LogStore, NodeRecord, Recovered};
 use super::open;
-use crate::raft::type_config::{CommandGroup, Entry, TypeConfig, log_id, vote};
+use crate::types::type_config::{CommandGroup, Entry, TypeConfig, log_id, vote};
 
 fn node() -> NodeRecord {
     NodeRecord {

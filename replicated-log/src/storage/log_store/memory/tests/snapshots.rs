@@ -2,8 +2,8 @@
 
 use super::super::Mount;
 use super::*;
-use crate::raft::type_config::SnapshotMeta;
 use crate::storage::directory::{Directory, SNAPSHOTS};
+use crate::types::type_config::SnapshotMeta;
 
 fn read_text(input: &mut dyn std::io::Read) -> std::io::Result<String> {
     std::io::read_to_string(input)

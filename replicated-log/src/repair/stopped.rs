@@ -10,16 +10,15 @@ use std::path::{Path, PathBuf};
 use bytes::Bytes;
 use openraft::EntryPayload;
 
-use super::directory::{Directory, LOG, SNAPSHOTS, if_present};
-use super::log_store::{NodeRecord, OpenError, TREES_FILE, sled};
-use super::snapshot::Image;
-use super::{log_store, snapshot};
 use crate::integrity::quarantine::Quarantine;
-use crate::log::opening::check_snapshot;
 use crate::network::proto::Controls;
-use crate::raft::state_machine::StateMachine;
-use crate::raft::type_config::{Entry, SnapshotMeta, position};
-use crate::repair::{Fragments, staging};
+use crate::storage::directory::{Directory, LOG, SNAPSHOTS, if_present};
+use crate::storage::fragments::Fragments;
+use crate::storage::log_store::{NodeRecord, OpenError, TREES_FILE, sled};
+use crate::storage::snapshot::{Image, check_snapshot};
+use crate::storage::{log_store, snapshot, staging};
+use crate::types::state_machine::StateMachine;
+use crate::types::type_config::{Entry, SnapshotMeta, position};
 use crate::{LogPosition, NodeId};
 
 /// Why the data of a stopped replica cannot be read.

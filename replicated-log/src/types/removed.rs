@@ -11,8 +11,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use openraft::ChangeMembers;
 
 use crate::NodeId;
-use crate::integrity::incarnation::Incarnation;
-use crate::raft::type_config::{Membership, Node};
+use crate::types::Incarnation;
+use crate::types::type_config::{Membership, Node};
 
 /// Ids of replicas begin with 1.
 pub(crate) const REMOVED: NodeId = 0;

@@ -134,7 +134,7 @@ mod tests {
     use std::collections::{BTreeMap, BTreeSet};
 
     use super::*;
-    use crate::raft::type_config::Node;
+    use crate::types::type_config::Node;
 
     fn entries() -> Vec<Entry> {
         let membership = Membership::new(

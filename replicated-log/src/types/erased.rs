@@ -7,8 +7,8 @@ use std::any::Any;
 use std::io;
 use std::sync::Arc;
 
-use super::state_machine::StateMachine;
-use crate::{Applied, LogPosition, Restore};
+use super::state_machine::{Restore, StateMachine};
+use crate::{Applied, LogPosition};
 
 /// A [`StateMachine::Outcome`].
 pub(crate) type Outcome = Box<dyn Any + Send>;

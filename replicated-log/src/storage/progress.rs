@@ -3,16 +3,15 @@
 use planted::RepairBug;
 use serde::{Deserialize, Serialize};
 
-use crate::network::{parse_log_id, proto, wire};
-use crate::raft::type_config::LogId;
 use crate::storage::log_store::Change;
+use crate::types::type_config::LogId;
 
 /// Neither a truncation nor a repair takes any of this back.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Progress {
     /// The last term in which it knew a leader.
     pub(crate) term: u64,
-    committed: Option<LogId>,
+    pub(crate) committed: Option<LogId>,
 }
 
 impl Progress {
@@ -47,23 +46,5 @@ impl std::fmt::Display for Progress {
     fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let (index, term) = self.committed.map_or((0, 0), |id| (id.index, id.leader_id.term));
         write!(formatter, "entry {index} and term {}", self.term.max(term))
-    }
-}
-
-impl From<Progress> for proto::Progress {
-    fn from(progress: Progress) -> Self {
-        proto::Progress {
-            term: progress.term,
-            committed: progress.committed.as_ref().map(wire::log_id),
-        }
-    }
-}
-
-impl From<proto::Progress> for Progress {
-    fn from(progress: proto::Progress) -> Self {
-        Progress {
-            term: progress.term,
-            committed: progress.committed.map(parse_log_id),
-        }
     }
 }

@@ -3,20 +3,19 @@
 use openraft::{EntryPayload, LogIdOptionExt};
 use serde::{Deserialize, Serialize};
 
-use crate::network::proto;
-use crate::raft::type_config::{Entry, LogId};
+use crate::types::type_config::{Entry, LogId};
 
 /// Leaderships that are remembered: about 20 kB in each snapshot.
 const SPANS_MAX: usize = 1024;
 
 /// The commands of one leadership.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-struct Span {
-    term: u64,
-    /// [`CommandGroup::origin`](crate::raft::type_config::CommandGroup::origin).
-    origin: u64,
-    first: u64,
-    last: u64,
+pub(crate) struct Span {
+    pub(crate) term: u64,
+    /// [`CommandGroup::origin`](crate::types::type_config::CommandGroup::origin).
+    pub(crate) origin: u64,
+    pub(crate) first: u64,
+    pub(crate) last: u64,
 }
 
 /// Identifies the commands in a range of a log, also after they are purged.
@@ -24,12 +23,12 @@ struct Span {
 pub struct History {
     // Snapshots store these fields in this order.
     /// The first index that is covered.
-    start: u64,
+    pub(crate) start: u64,
     /// The entries before this index are committed.
-    committed: u64,
+    pub(crate) committed: u64,
     /// The index after the last one that is covered.
-    end: u64,
-    spans: Vec<Span>,
+    pub(crate) end: u64,
+    pub(crate) spans: Vec<Span>,
 }
 
 impl History {
@@ -166,42 +165,11 @@ impl History {
     }
 }
 
-impl From<History> for proto::History {
-    fn from(history: History) -> Self {
-        let spans = history
-            .spans
-            .iter()
-            .flat_map(|span| [span.term, span.origin, span.first, span.last]);
-        proto::History {
-            start: history.start,
-            committed: history.committed,
-            end: history.end,
-            spans: spans.collect(),
-        }
-    }
-}
-
-impl From<&proto::History> for History {
-    fn from(history: &proto::History) -> Self {
-        let span = |&[term, origin, first, last]: &[u64; 4]| Span {
-            term,
-            origin,
-            first,
-            last,
-        };
-        History {
-            start: history.start,
-            committed: history.committed,
-            end: history.end,
-            spans: history.spans.as_chunks().0.iter().map(span).collect(),
-        }
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::raft::type_config::{CommandGroup, log_id};
+    use crate::network::proto;
+    use crate::types::type_config::{CommandGroup, log_id};
 
     /// A word for each entry: its term, and a letter for the proposer if it has commands. `|` ends the committed part,
     /// `?` is unreadable.
