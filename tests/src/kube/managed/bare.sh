@@ -9,7 +9,7 @@ lease_address() {
 }
 
 settings() {
-  for folder in etc opt; do
+  for folder in etc opt usr/local/bin var/backups; do
     mkdir -p "$disk/$folder" "$disk/$folder.work"
     mount -t overlay -o "lowerdir=/$folder,upperdir=$disk/$folder,workdir=$disk/$folder.work,index=off" overlay /$folder
   done

@@ -1,9 +1,10 @@
 //! Machines made of namespaces, each with containerd and an agent, and the switch between them.
 
+use std::ffi::OsStr;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
 use nix::sys::signal::Signal;
 use nix::unistd::gettid;
 
@@ -43,30 +44,45 @@ impl Switch {
     }
 
     /// Machines are numbered from 1.
-    pub(super) fn machine(&self, number: usize) -> Result<Machine> {
+    fn machine_with(&self, number: usize, program: &[&OsStr]) -> Result<Machine> {
         let (name, ip) = (format!("agent-{number}"), format!("10.213.0.{}", 10 + number));
         let switch = self.process.pid().context("the switch has exited")?;
         let mut command = Command::new("unshare");
         command.args(["--net", "sh"]).arg(self.folder.join("machines.sh"));
         command.args(["machine", &self.owner, &switch.to_string(), "0", &number.to_string()]);
-        let mut process = tied(&self.folder, &name, command.arg(binary()?).arg("agent"));
-        let work_dir = self.folder.join(&name);
+        Ok(Machine {
+            process: tied(&self.folder, &name, command.args(program)),
+            work_dir: self.folder.join(&name),
+            name,
+            ip,
+        })
+    }
+
+    /// One that runs only containerd.
+    pub(super) fn server(&self, number: usize) -> Result<Machine> {
+        self.machine_with(number, &["sleep", "infinity"].map(OsStr::new))
+    }
+
+    /// One with an agent.
+    pub(super) fn machine(&self, number: usize) -> Result<Machine> {
+        let mut machine = self.machine_with(number, &[binary()?.as_os_str(), OsStr::new("agent")])?;
+        let Machine {
+            name,
+            ip,
+            work_dir,
+            process,
+        } = &mut machine;
         for (flag, value) in [
             ("master", MASTERS),
-            ("ip", &ip),
-            ("hostname", &name),
+            ("ip", ip),
+            ("hostname", name),
             ("work_dir", &work_dir.display().to_string()),
             ("isolation", "cgroups/cpu,cgroups/mem"),
             ("resources", "cpus:4;mem:6144;disk:20000;ports:[31000-32000]"),
         ] {
             process.set_flag(flag, value);
         }
-        Ok(Machine {
-            name,
-            ip,
-            work_dir,
-            process,
-        })
+        Ok(machine)
     }
 }
 
@@ -154,5 +170,19 @@ impl Machine {
         output(Command::new("nsenter").args([
             "--target", &init, "--mount", "--net", "--pid", "--uts", "sh", "-ec", script,
         ]))
+    }
+
+    /// The same with Bash, and in the machine's cgroups and environment, which a service needs.
+    pub(super) fn log_in(&self, script: &str) -> Result<String> {
+        const LOGIN: &str = r#"groups=$(ls /sys/fs/cgroup/init/cgroup.procs 2>/dev/null || ls /sys/fs/cgroup/*/cgroup.procs)
+            for group in $groups; do echo $$ >"$group"; done
+            exec env -i HOME=/run/root PATH=/usr/local/bin:/usr/bin:/usr/sbin nsenter --target 1 --cgroup --ipc bash -ec "$1""#;
+        let init = self.init().context("the machine is off")?.to_string();
+        let mut command = Command::new("nsenter");
+        command.args(["--target", &init, "--mount", "--net", "--pid", "--uts"]);
+        let ran = command.args(["sh", "-ec", LOGIN, "login", script]).output()?;
+        let printed = String::from_utf8_lossy(&[ran.stdout, ran.stderr].concat()).into_owned();
+        ensure!(ran.status.success(), "on {}: {script}: {printed}", self.name);
+        Ok(printed)
     }
 }

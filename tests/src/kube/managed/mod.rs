@@ -1,6 +1,7 @@
 //! A fleet for `mesoraft kubernetes create`, in a network of the test's own that has no way out.
 
 mod machine;
+mod servers;
 
 use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
@@ -12,6 +13,7 @@ use serde_json::{Value, json};
 
 pub use self::machine::Machine;
 use self::machine::Switch;
+pub use self::servers::Servers;
 use super::fleet::{REGISTRY_PORT, eventually, items, output, registry};
 use super::{Api, program};
 use crate::cluster::{PATIENCE, binary};
