@@ -10,7 +10,10 @@ use super::replica::Replica;
 /// For each master, its first conflict with an earlier one.
 pub(super) fn problems(replicas: &[Replica]) -> Vec<Line> {
     let first = |(index, replica)| replicas[..index].iter().find_map(|other| conflict(other, replica));
-    replicas.iter().enumerate().filter_map(first).collect()
+    let problems = replicas.iter().enumerate().filter_map(first);
+    problems
+        .filter(|_| !planted::OperationBug::SplitUnreported.is_injected())
+        .collect()
 }
 
 fn conflict(one: &Replica, other: &Replica) -> Option<Line> {

@@ -3,7 +3,7 @@
 use std::fmt::{Display, Formatter};
 use std::str::FromStr;
 
-use crate::{AgentBug, Bug, PartialBug, RepairBug, UnknownBug, ZkBug};
+use crate::{AgentBug, Bug, OperationBug, PartialBug, RepairBug, UnknownBug, ZkBug};
 
 /// A defect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -23,6 +23,8 @@ pub enum Defect {
     Repair(RepairBug),
     /// An operation is sent to an Apache Mesos agent again although an earlier copy may still arrive.
     UnfencedOperation,
+    /// One in restores and changes of the masters.
+    Operation(OperationBug),
 }
 
 impl Defect {
@@ -35,6 +37,7 @@ impl Defect {
             .chain(PartialBug::ALL.iter().copied().map(Defect::Partial))
             .chain(RepairBug::ALL.iter().copied().map(Defect::Repair))
             .chain([Defect::UnfencedOperation])
+            .chain(OperationBug::ALL.iter().copied().map(Defect::Operation))
     }
 
     /// As it is typed and reported.
@@ -47,6 +50,7 @@ impl Defect {
             Defect::Partial(bug) => bug.name(),
             Defect::Repair(bug) => bug.name(),
             Defect::UnfencedOperation => "unfenced-operation",
+            Defect::Operation(bug) => bug.name(),
         }
     }
 
@@ -62,6 +66,7 @@ impl Defect {
                 Defect::Partial(PartialBug::ALL[0]).number() + PartialBug::ALL.len() as u32 + bug as u32
             }
             Defect::UnfencedOperation => Defect::Repair(RepairBug::ALL[0]).number() + RepairBug::ALL.len() as u32,
+            Defect::Operation(bug) => Defect::UnfencedOperation.number() + 1 + bug as u32,
         }
     }
 }

@@ -141,6 +141,7 @@ bugs! {
     SmallProbes = "partial-small-probes", "the probes between masters fit into small packets";
     BlindStatus = "partial-blind-status", "a cluster is healthy whenever its masters reach each other";
     HastyHandover = "partial-hasty-handover", "a leader hands over although no other master reaches the agents";
+    OutageIgnored = "partial-outage-ignored", "masters that are cut off remove their agents and frameworks";
 }
 
 impl PartialBug {
@@ -162,6 +163,8 @@ bugs! {
     OlderImageTrusted = "repair-older-image-trusted", "a member that has gone back still votes";
     HashesIgnored = "repair-hashes-ignored", "a member whose state differs from the majority's keeps running";
     ApplyPanics = "repair-apply-panics", "applying entry 30 panics";
+    HistoriesIgnored = "repair-histories-ignored", "two histories that have diverged are taken for one";
+    LimitsRestarts = "repair-limits-restarts", "after three repairs, a member keeps serving a state that it knows to be damaged";
 }
 
 impl RepairBug {
@@ -169,6 +172,27 @@ impl RepairBug {
     #[inline(always)]
     pub fn is_injected(self) -> bool {
         is_injected(Defect::Repair(self))
+    }
+}
+
+bugs! {
+    /// A defect that shows when an operator restores a cluster or changes its masters.
+    #[non_exhaustive]
+    OperationBug:
+    PartialRestore = "restore-served-in-part", "a leader without the snapshot serves an interrupted restore";
+    RestoreYields = "restore-yields", "a restored master exits in favor of the cluster that it has replaced";
+    SplitUnreported = "status-ignores-split", "status does not compare the masters with each other";
+    IdsRepeat = "ids-repeat", "frameworks and agents get their ids from a counter alone";
+    HastyPromotion = "promote-beside-dead-voter", "a promotion raises the quorum while a voter is down";
+    BlindTransfer = "transfer-to-dead-voter", "the leadership is transferred to a voter that is down";
+    LearnerNeedsJoin = "learner-needs-join", "an emptied spare or learner returns only through the addresses in its --join";
+}
+
+impl OperationBug {
+    /// Whether this process is to behave as if it had this defect.
+    #[inline(always)]
+    pub fn is_injected(self) -> bool {
+        is_injected(Defect::Operation(self))
     }
 }
 

@@ -28,5 +28,9 @@ pub(super) async fn verify(context: &Context) -> io::Result<()> {
 /// to a restart are to serve that state, or nothing.
 pub(crate) async fn run(context: Context) {
     let reason = context.snapshots.damaged_state().await;
-    context.peers.guard().quarantine(Quarantine::Memory(reason));
+    let (guard, now) = (context.peers.guard(), context.peers.seams().clock.now_micros());
+    if planted::RepairBug::LimitsRestarts.is_injected() && guard.state().repairs.limit(guard.data(), now).is_some() {
+        return;
+    }
+    guard.quarantine(Quarantine::Memory(reason));
 }

@@ -421,7 +421,10 @@ pub(crate) async fn await_successor(raft: &Raft, peers: &Peers, to: Option<NodeI
         let status = peers.status();
         let to = successor(&status, peers, to)?;
         // The transfer rejects a member that does not vote.
-        if to == status.node_id || !status.voters.contains_key(&to) {
+        if to == status.node_id
+            || !status.voters.contains_key(&to)
+            || planted::OperationBug::BlindTransfer.is_injected()
+        {
             return Ok(to);
         }
         match can_take_over(raft, peers, to, tries.start) {

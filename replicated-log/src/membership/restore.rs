@@ -45,7 +45,7 @@ impl Origin {
     }
 
     pub(crate) fn is_restore(&self) -> bool {
-        self.is_marked || self.applied.peek().is_some()
+        (self.is_marked || self.applied.peek().is_some()) && !planted::OperationBug::RestoreYields.is_injected()
     }
 
     pub(crate) fn to_wire(&self, status: &Status) -> Option<proto::Restore> {

@@ -132,7 +132,8 @@ impl History {
 
     fn fork(&self, other: &History) -> Option<u64> {
         let both = [self.first_missing_from(other), other.first_missing_from(self)];
-        both.into_iter().flatten().min()
+        let fork = both.into_iter().flatten().min();
+        fork.filter(|_| !planted::RepairBug::HistoriesIgnored.is_injected())
     }
 
     pub(crate) fn diverges_from(&self, other: &History) -> bool {

@@ -30,8 +30,8 @@ impl Registry {
     pub(super) fn minted(&self, suffix: &str) -> String {
         let cluster = self.cluster();
         let id = cluster.id.as_deref().unwrap_or_default();
-        let Some(leader) = (cluster.leader.as_ref()).filter(|_| self.has(UNIQUE_IDS) && id.len() == UUID_CHARACTERS)
-        else {
+        let is_unique = self.has(UNIQUE_IDS) && !planted::OperationBug::IdsRepeat.is_injected();
+        let Some(leader) = (cluster.leader.as_ref()).filter(|_| is_unique && id.len() == UUID_CHARACTERS) else {
             return format!("{id}-{suffix}");
         };
         let random = xxh3_64(&[id.as_bytes(), leader.master.as_bytes(), &cluster.clock.0.to_le_bytes()].concat());

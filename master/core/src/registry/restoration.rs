@@ -146,7 +146,8 @@ impl<'a> RestorationParts<'a> {
         Self::of_bytes(PART_BYTES, input, restoration)
     }
 
-    pub(crate) fn of_bytes(
+    /// The same with parts of about this size.
+    pub fn of_bytes(
         part_bytes: usize,
         input: &'a mut dyn Read,
         restoration: Restoration,

@@ -195,7 +195,8 @@ impl Situation<'_> {
             .clone()
             .any(|(_, response)| matches!(response, Ok(it) if it.cluster_id == witness.cluster_id));
         // A cluster that lists this node at this address is its own, however outdated the flags are.
-        let is_learner = witness.learners.get(&node_id) == Some(&self.config.advertise);
+        let is_learner = witness.learners.get(&node_id) == Some(&self.config.advertise)
+            && !planted::OperationBug::LearnerNeedsJoin.is_injected();
         let mut restores =
             contacts.filter_map(|(_, response)| response.as_ref().ok().filter(|it| it.restore.is_some()));
         if let Some(restore) = restores.find(|it| it.cluster_id != witness.cluster_id && !is_listed && !is_learner) {

@@ -39,14 +39,15 @@ pub(super) struct Snapshot {
     state_hash: String,
     /// Checksums of the parts: what goes into the log is what was checked.
     parts: Arc<[u32]>,
+    part_bytes: usize,
 }
 
 impl Snapshot {
-    pub(super) fn read(file: File) -> Result<Self, SnapshotFileError> {
+    pub(super) fn read(file: File, part_bytes: usize) -> Result<Self, SnapshotFileError> {
         let file = Arc::new(file);
         let (head, contents) = inspect_snapshot(&mut reader(&file))?;
         let mut parts = Vec::new();
-        each_part(&file, |part| {
+        each_part(&file, part_bytes, |part| {
             if part.records.len() + PART_OVERHEAD_BYTES > COMMAND_BYTES_MAX {
                 let why = format!(
                     "a record of {} bytes exceeds the log's limit of {COMMAND_BYTES_MAX}",
@@ -65,6 +66,7 @@ impl Snapshot {
             version: contents.version,
             state_hash: contents.state_hash,
             parts: parts.into(),
+            part_bytes,
         })
     }
 
@@ -75,10 +77,10 @@ impl Snapshot {
 
     /// Reads the parts on a thread of its own, no faster than they are taken. Ends with an error if the file is no longer what was checked.
     pub(super) fn parts(&self, blocking: Blocking) -> mpsc::Receiver<Result<RestoreState, SnapshotFileError>> {
-        let (file, expected) = (self.file.clone(), self.parts.clone());
+        let (file, expected, part_bytes) = (self.file.clone(), self.parts.clone(), self.part_bytes);
         producer::spawn(blocking, PARTS_AHEAD, move |emit| {
             let mut checksums = expected.iter();
-            let sent = each_part(&file, |part| {
+            let sent = each_part(&file, part_bytes, |part| {
                 if checksums.next() != Some(&crc32fast::hash(&part.records)) {
                     return Err(SnapshotFileError::Damaged(
                         "it has changed since it was checked".to_owned(),
@@ -109,6 +111,7 @@ impl fmt::Display for Snapshot {
 
 fn each_part(
     file: &Arc<File>,
+    part_bytes: usize,
     mut take: impl FnMut(RestoreState) -> Result<(), SnapshotFileError>,
 ) -> Result<(), SnapshotFileError> {
     let mut input = reader(file);
@@ -118,7 +121,7 @@ fn each_part(
         index: head.index,
     };
     let restoration = Restoration::new(Timestamp(head.taken_at), last);
-    let mut parts = RestorationParts::new(&mut input, restoration)?;
+    let mut parts = RestorationParts::of_bytes(part_bytes, &mut input, restoration)?;
     while let Some(part) = parts.next_part()? {
         take(part)?;
     }

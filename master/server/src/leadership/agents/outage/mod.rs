@@ -67,7 +67,9 @@ impl OutageHandler<'_> {
     /// Returns whether the masters seem to be cut off, and suspends removals if so.
     pub(crate) fn detect_outage(&mut self, now: Instant) -> bool {
         let agents = self.registry.agent_count();
-        let is_silent = self.outage.is_fleet_silent() && !self.agents.has_heard();
+        let is_silent = self.outage.is_fleet_silent()
+            && !self.agents.has_heard()
+            && !planted::PartialBug::OutageIgnored.is_injected();
         let is_cut_off = is_silent && (agents >= AGENTS_MIN || self.misses_a_framework_with_tasks());
         if is_cut_off && !self.outage.is_ongoing() {
             if !self.outage.suspends_removals() {
