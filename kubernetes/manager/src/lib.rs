@@ -31,6 +31,7 @@ mod update;
 mod validate;
 
 use anyhow::Context;
+pub use backup::opens_with_masters_key;
 pub use component::run_component;
 pub use config::Config;
 pub use error::Error;

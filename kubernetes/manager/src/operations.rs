@@ -8,6 +8,7 @@ use kubernetes_api::{Phase, RotatedKeys, Spec, User, Version};
 use tempfile::NamedTempFile;
 use tokio::task::spawn_blocking;
 
+use crate::backup::BackupKeys;
 use crate::cluster::etcd::Etcd;
 use crate::component::protocol::Snapshot;
 use crate::fleet::Fleet;
@@ -228,10 +229,21 @@ impl Service {
     /// Writes the cluster's settings, keys and etcd data to an encrypted file.
     pub async fn backup(&self, name: &str) -> Result<NamedTempFile, Error> {
         let file = NamedTempFile::new_in(self.work_dir().join(TEMPORARY));
-        self.write_backup(name, file.map_err(Error::rejected)?).await
+        self.write_backup(name, file.map_err(Error::rejected)?, &self.backup_keys().await?)
+            .await
     }
 
-    pub(crate) async fn write_backup(&self, name: &str, file: NamedTempFile) -> Result<NamedTempFile, Error> {
+    pub(crate) async fn backup_keys(&self) -> Result<BackupKeys, Error> {
+        let keys = BackupKeys::fetch(&self.shared.config, &self.shared.keys, &self.shared.operator);
+        keys.await.map_err(Error::unavailable)
+    }
+
+    pub(crate) async fn write_backup(
+        &self,
+        name: &str,
+        file: NamedTempFile,
+        keys: &BackupKeys,
+    ) -> Result<NamedTempFile, Error> {
         let record = find(&self.leadership()?.records().await, name)?.clone();
         // With outdated keys, the backup's Secrets would be unreadable.
         record.check_verified()?;
@@ -242,7 +254,7 @@ impl Service {
             .context("etcd has no quorum")
             .map_err(Error::unavailable)?;
         let write = async {
-            let mut writer = backup::Writer::new(file.reopen()?, &record, &self.shared.keys)?;
+            let mut writer = backup::Writer::new(file.reopen()?, &record, keys)?;
             let append = |part: &[u8]| {
                 anyhow::ensure!(
                     free_bytes(file.as_file())? >= FREE_BYTES_MIN,
@@ -323,7 +335,7 @@ impl Service {
     ) -> Result<(), Error> {
         let (leadership, programs) = (self.leadership()?, &self.shared.programs);
         progress("verifying the backup".to_owned());
-        let (input, keys) = (file.reopen().map_err(Error::rejected)?, self.shared.keys.clone());
+        let (input, keys) = (file.reopen().map_err(Error::rejected)?, self.backup_keys().await?);
         let verified = spawn_blocking(move || backup::verify(input, &keys))
             .await
             .map_err(Error::rejected)?;

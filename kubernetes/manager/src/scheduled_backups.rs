@@ -160,24 +160,25 @@ impl Service {
         for (_, abandoned) in list(directory, PARTIAL)? {
             fs::remove_file(abandoned)?;
         }
+        let keys = self.backup_keys().await?;
         let file = loop {
             let file = tempfile::Builder::new()
                 .suffix(&format!(".{PARTIAL}"))
                 .tempfile_in(directory)?;
             // Keeps the space of a failed attempt occupied until it is measured.
             let attempt = file.reopen()?;
-            let error = match self.write_backup(&record.spec.name, file).await {
+            let error = match self.write_backup(&record.spec.name, file, &keys).await {
                 Ok(file) => break file,
                 Err(error) => error,
             };
-            let verify = |file| backup::verify(file, &self.shared.keys).map(drop);
+            let verify = |file| backup::verify(file, &keys).map(drop);
             if !make_room(&mut earlier, free_bytes(&attempt)?, attempt.metadata()?.len(), verify)? {
                 return Err(error.into());
             }
         };
         let time = Timestamp::now().strftime("%Y%m%dT%H%M%SZ");
         let path = directory.join(format!("{}-{time}.{EXTENSION}", record.spec.name));
-        let (keys, parent) = (self.shared.keys.clone(), File::open(directory)?);
+        let parent = File::open(directory)?;
         let keep = move || {
             file.as_file().sync_all()?;
             backup::verify(file.reopen()?, &keys).context("the written file is not valid")?;

@@ -98,6 +98,8 @@ pub enum Call {
     Migration,
     /// An operator, with whether to ignore the obstacles: [`MigrationProgress`](crate::MigrationProgress).
     FinishMigration(bool),
+    /// A manager: the keys of its backups, 32 bytes each, which are derived from `--secrets_key`. The first encrypts.
+    BackupKeys,
 }
 
 impl Call {

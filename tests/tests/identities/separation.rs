@@ -79,7 +79,7 @@ fn what_an_agent_holds_opens_nothing_else() -> Result<()> {
         absent $(cat 1/etc/mesoraft/secrets.key) 2
         absent $(sed -n 9p $own/key.pem) 1
         for path in state raft/snapshot api/v1/scheduler; do test $(code 1:5050/$path -u $(login $own)) = 403; done
-        for call in '"tokens"' '{"grant":"'$NET.1:5051'"}' '{"delegate":["a",["*"]]}' '{"bootstrap":"[]"}'; do
+        for call in '"tokens"' '{"grant":"'$NET.1:5051'"}' '{"delegate":["a",["*"]]}' '"backup_keys"' '{"bootstrap":"[]"}'; do
             test $(code 1:5050/enrollment -u $(login $own) -d $call) = 403
         done
         test $(code 1:5051/state -u $(login $own)) = 401

@@ -1,5 +1,6 @@
 //! The commands that operate clusters through the managers.
 
+use std::io::Seek;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, ensure};
@@ -301,10 +302,15 @@ async fn backup(client: &Client, name: &str, file: &Path, overwrite: bool) -> Re
     let mut target = Target::new(file, overwrite)?;
     client.backup(name, target.file()).await?;
     let size = text::bytes(target.file().metadata()?.len() as f64);
+    target.file().rewind()?;
+    let key = match kubernetes_manager::opens_with_masters_key(target.file())? {
+        true => "the masters' /etc/mesoraft/secrets.key",
+        false => "the managers' --secrets_key",
+    };
     target.keep()?;
     // Standard output may be the backup.
     complain(&format!(
-        "saved {} ({size}); a restore needs the managers' --secrets_key",
+        "saved {} ({size}); a restore needs {key}",
         output::shown(name)
     ));
     Ok(())

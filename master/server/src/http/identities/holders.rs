@@ -104,6 +104,13 @@ impl Handler<'_> {
         is_monitor.then(|| principal.to_string())
     }
 
+    pub(super) fn backup_keys(&self) -> Result<Vec<[u8; 32]>, Failure> {
+        self.caller.audit.describe("GET_BACKUP_KEYS", || json!({}));
+        self.caller_as(&Role::Manager)?;
+        let (authority, _) = self.context.authentication.identities.authority()?;
+        Ok(self.context.config.secrets_keys.for_backups(&authority.sealed))
+    }
+
     /// The identity of a Kubernetes cluster's framework, stored or new.
     fn delegate_of(&self, cluster: &str) -> Result<Identity, Failure> {
         self.caller_as(&Role::Manager)?;

@@ -106,6 +106,7 @@ impl Handler<'_> {
             Call::Review(grant) => json!(self.review(&grant)?),
             Call::Delegate(cluster, roles) => json!(self.delegate(&cluster, roles).await?),
             Call::Undelegate(cluster) => json!(self.undelegate(&cluster).await?),
+            Call::BackupKeys => json!(self.backup_keys()?),
             call => self.operate(call).await?,
         })
     }

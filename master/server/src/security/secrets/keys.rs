@@ -37,6 +37,8 @@ pub(super) struct Key {
     /// The beginning of its SHA-256, in hexadecimal.
     id: String,
     cipher: XChaCha20Poly1305,
+    /// A hash, so that a Kubernetes manager cannot compute the key from it.
+    for_backups: [u8; 32],
 }
 
 impl fmt::Debug for Key {
@@ -99,6 +101,13 @@ impl SecretsKeys {
         self.iter().find(|key| key.id == id).map(Key::alone)
     }
 
+    /// The keys of Kubernetes backups. The first follows from the key of `sealed`, which every master has.
+    pub(crate) fn for_backups(&self, sealed: &str) -> Vec<[u8; 32]> {
+        let first = self.key_of(sealed).unwrap_or_default();
+        let others = self.iter().filter(|key| first.iter().all(|it| it.id != key.id));
+        first.iter().chain(others).map(|key| key.for_backups).collect()
+    }
+
     /// The plain value; `None` if it is not encrypted. Errors: why it cannot be decrypted.
     pub(super) fn decrypt(&self, framework: &str, value: &[u8]) -> Result<Option<Vec<u8>>, String> {
         let text = value
@@ -133,6 +142,10 @@ impl Key {
         Key {
             cipher: XChaCha20Poly1305::new(bytes.into()),
             id: format!("{:.8x}", Sha256::digest(bytes)),
+            for_backups: Sha256::new_with_prefix("Kubernetes backups")
+                .chain_update(bytes)
+                .finalize()
+                .into(),
         }
     }
 
