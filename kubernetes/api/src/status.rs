@@ -23,9 +23,9 @@ pub struct Manager {
 pub enum Phase {
     /// Until the control plane and the nodes have first been ready.
     Creating,
-    /// The control plane is at full strength. Nodes and add-ons can still be waited for.
+    /// The control plane is at full strength, and pods can start. Some nodes and add-ons can still be waited for.
     Ready,
-    /// The API is served, but a member or a component is being repaired.
+    /// The API is served, but a member or a component is being repaired, or no pod can start.
     Degraded,
     /// etcd has no quorum, or no API server is ready.
     Unavailable,

@@ -1,7 +1,7 @@
 //! Performs the planner's actions. A failed one becomes a line of the status, and the next plan decides whether to retry it.
 
 use anyhow::{Context, Result};
-use enrollment::{Bundle, Call};
+use enrollment::Call;
 use kubernetes_api::Wait;
 use proto::v1::Filters;
 
@@ -112,8 +112,7 @@ impl Performer<'_> {
                 let task = &self.observed.task(member, *component).context("the task has ended")?.id;
                 let mut settings = settings(&self.blueprint(member, *component), task, self.observed.etcd.as_ref())?;
                 if *component == Component::Framework && shared.config.masters.has_issued_credential() {
-                    let call = Call::Delegate(self.record.spec.name.clone(), self.record.spec.roles.clone());
-                    let files = shared.operator.enrollment::<Bundle>(&call).await??.files();
+                    let files = self.driver.delegate(self.record).await?.files();
                     settings
                         .files
                         .extend(files.into_iter().map(|(name, text)| (format!("identity/{name}"), text)));

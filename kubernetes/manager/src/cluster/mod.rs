@@ -3,6 +3,7 @@
 mod actions;
 mod clients;
 pub(crate) mod etcd;
+mod nodes_framework;
 mod observe;
 mod rotation;
 mod settings;
@@ -23,13 +24,14 @@ use tokio::time::{Instant, sleep, timeout};
 
 use self::actions::Performer;
 use self::etcd::Etcd;
+use self::nodes_framework::IdentityCheck;
 use self::subscription::Subscription;
 use self::workloads::Workloads;
 use crate::component::REPORT_INTERVAL;
 use crate::discovery;
 use crate::fleet::Fleet;
 use crate::leadership::Leadership;
-use crate::plan::observed::{Observed, Task};
+use crate::plan::observed::Observed;
 use crate::plan::{Action, decide};
 use crate::record::Record;
 use crate::service::Shared;
@@ -56,6 +58,7 @@ struct Driver {
     subscription: Subscription,
     etcd: Etcd,
     workloads: Workloads,
+    identity: IdentityCheck,
     started_at: Instant,
     /// Since when each agent is expected to reregister.
     recovering: BTreeMap<String, Instant>,
@@ -73,6 +76,7 @@ pub(crate) async fn drive(shared: Arc<Shared>, leadership: Arc<Leadership>, firs
         subscription: Subscription::start(&shared.config.masters, &first, Arc::clone(&wake))?,
         etcd: Etcd::new(&first),
         workloads: Workloads::new(&first, shared.config.base_url()),
+        identity: IdentityCheck::default(),
         started_at: Instant::now(),
         recovering: BTreeMap::new(),
         silent_since: BTreeMap::new(),
@@ -154,7 +158,12 @@ impl Driver {
             tracing::info!(from = record.generation, to = next.generation, "{step}");
         }
         plan.waits.splice(..0, self.failures.clone());
-        plan.waits.extend(self.framework_wait(record, &observed).await?);
+        let unsubscribed = self.framework_wait(record, &observed).await?;
+        let has_no_node = findings.nodes.are_listed && observed.nodes.ready == 0;
+        if plan.phase == Phase::Ready && (unsubscribed.is_some() || has_no_node) {
+            plan.phase = Phase::Degraded;
+        }
+        plan.waits.extend(unsubscribed);
         plan.waits.extend(findings.nodes.waits);
         let mut status = status::full(&next, &observed, &plan, shared.backups.of(&record.uid));
         status.details.are_nodes_unknown = !findings.nodes.are_listed;
@@ -174,13 +183,21 @@ impl Driver {
             observed: &observed,
         };
         self.failures = performer.perform_all(&plan.actions, &self.actions).await;
+        // That task may have got a new identity, which the others need too.
+        if plan
+            .actions
+            .iter()
+            .any(|it| matches!(it, Action::Configure(_, Component::Framework)))
+        {
+            self.identity.invalidate();
+        }
         self.actions = plan.actions;
         let is_idle = plan.phase == Phase::Ready && self.actions.is_empty();
         Ok(if is_idle { INTERVAL_IDLE } else { INTERVAL_BUSY })
     }
 
     /// Adds to the record what it lacks about the managers and its frameworks, or as one of 0.3.0.
-    async fn prepare(&self, record: &Record, observed: &Observed) -> Result<Record> {
+    async fn prepare(&mut self, record: &Record, observed: &Observed) -> Result<Record> {
         if record.verification.is_some() {
             // The executors report to the framework that has launched them.
             let found = discovery::teardowns(&self.shared.operator.get_frameworks().await?.frameworks, &record.uid);
@@ -202,6 +219,7 @@ impl Driver {
         let since = |name: &String| (name.clone(), *record.unserved_names.get(name).unwrap_or(&observed.now));
         next.unserved_names = next.api_names.difference(&names).map(since).collect();
         next.api_names.extend(names);
+        next.nodes_identity = self.nodes_identity(record).await;
         next.key_id = self.shared.keys.id();
         next.nodes_teardowns += u32::from(self.are_nodes_torn_down(record, observed).await?);
         if std::mem::take(&mut next.has_former_quota) {
@@ -237,35 +255,5 @@ impl Driver {
             self.subscription = Subscription::start(&self.shared.config.masters, &next, Arc::clone(&self.wake))?;
         }
         bail!("they rejected the control plane's framework: {reason}")
-    }
-
-    /// A standby is healthy too, so healthy tasks do not show that pods can start.
-    async fn framework_wait(&self, record: &Record, observed: &Observed) -> Result<Option<Wait>> {
-        if !record
-            .state
-            .voters()
-            .any(|it| observed.is_healthy(it, Component::Framework))
-        {
-            return Ok(None);
-        }
-        let (listed, id) = (
-            self.shared.operator.get_frameworks().await?,
-            Some(record.nodes_framework().into()),
-        );
-        let is_connected = listed
-            .frameworks
-            .iter()
-            .any(|it| it.connected && it.framework_info.id == id);
-        let reason = "it is not subscribed to the masters, so no pod can start; see the stderr of its tasks";
-        Ok((!is_connected).then(|| Wait::new("the nodes' framework", reason)))
-    }
-
-    async fn are_nodes_torn_down(&self, record: &Record, observed: &Observed) -> Result<bool> {
-        // The listing includes every pod, so it is read only when there is a symptom.
-        let is_crashing = |task: &Task| {
-            task.component == Component::Framework
-                && task.report.as_ref().is_some_and(|it| it.crashes > 0 && !it.is_healthy)
-        };
-        Ok(observed.tasks.iter().any(is_crashing) && self.is_torn_down(&record.nodes_framework()).await?)
     }
 }

@@ -124,6 +124,14 @@ pub(super) fn revision(config: &Config, record: &Record, member: u64, component:
     if let Some(addresses) = address_inputs(&record.state, member, component) {
         all = json!([all, addresses]);
     }
+    // A restore may have lost the identity or its authority, and the masters may have other addresses.
+    if let Some(id) = record
+        .nodes_identity
+        .as_ref()
+        .filter(|_| component == Component::Framework)
+    {
+        all = json!([all, id, record.masters_restored_at]);
+    }
     Ok(format!("{:.8x}", Sha256::digest(all.to_string())))
 }
 

@@ -82,6 +82,9 @@ pub(crate) struct Record {
     /// Only the uid, the name and the role are real.
     #[serde(default)]
     pub(crate) is_placeholder: bool,
+    /// The id of the identity that the masters have issued for the nodes' framework, if they issue any.
+    #[serde(default)]
+    pub(crate) nodes_identity: Option<String>,
 }
 
 /// The role of the reservations. Pods cannot take those of a subrole, but the quota of their role covers it.
@@ -118,6 +121,7 @@ impl Record {
             masters_restored_at: None,
             verification: None,
             is_placeholder: false,
+            nodes_identity: None,
             spec,
             secrets,
             api_port: 0,
