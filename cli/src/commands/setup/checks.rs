@@ -62,7 +62,7 @@ fn ports(service: &Service<'_>, address: Ipv4Addr) -> Result<()> {
         _ => vec![service.port()?, settings.parsed("programs_port")?.unwrap_or(5061)],
     };
     let mut added = BTreeMap::new();
-    if service.role == Role::Master && service.machine.kubernetes {
+    if service.role == Role::Master && service.machine.adds_store() {
         added.extend([("zk_port", 2181), ("zk_tls_port", 2281)]);
     }
     if service.is_relay() {
@@ -118,7 +118,7 @@ fn programs(service: &Service<'_>) -> Result<()> {
         );
         ensure!(
             missing.is_empty(),
-            "a Kubernetes node needs the programs {}",
+            "a Kubernetes node needs the programs {} (a master's machine can do without an agent: --agent=false)",
             missing.join(", ")
         );
     }

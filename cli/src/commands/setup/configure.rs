@@ -156,7 +156,7 @@ impl Service<'_> {
         if self.machine.relay {
             self.configure_relay(bundle, is_first_time)?;
         }
-        if self.machine.kubernetes {
+        if self.machine.adds_store() {
             let store = [
                 ("zk_port", "2181"),
                 ("zk_store", "true"),

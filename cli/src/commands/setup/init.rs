@@ -17,6 +17,7 @@ use super::converge::{Command, converge};
 use super::fleet::{Fleet, FleetFlags};
 use super::machine::{Machine, cluster_of};
 use super::plan::{self, Flags, Source};
+use super::restored::Services;
 use super::service::Service;
 use crate::commands::{import, tokens};
 use crate::identity::issuer::{self, AuthorityFlags};
@@ -40,7 +41,7 @@ pub(crate) struct Args {
     /// Cluster name [default: mesoraft, or that of the backup]
     #[arg(long = "cluster", value_name = "NAME", value_parser = cluster_name)]
     cluster: Option<String>,
-    /// Restore the cluster from this backup, with its authority and identities
+    /// Restore the cluster from this backup, with its authority, identities, ZooKeeper store and Kubernetes managers
     #[arg(long = "restore", value_name = "FILE", requires = "secrets_key", conflicts_with_all = ["names", "certificate_lifetime"])]
     restore: Option<PathBuf>,
     /// The cluster's key, which is copied to /etc/mesoraft. With it, the data of a reinstalled master is used again [default: a
@@ -74,7 +75,7 @@ struct Beginning {
 }
 
 impl Beginning {
-    fn of_backup(file: &Path, secrets_key: &Path) -> Result<Beginning> {
+    fn of_backup(file: &Path, secrets_key: &Path) -> Result<(Beginning, Services)> {
         let (head, registry) = master_server::read_snapshot(&mut BufReader::new(File::open(file)?))?;
         let authority = registry
             .enrollment()
@@ -82,7 +83,7 @@ impl Beginning {
             .ok()
             .context("its cluster issued no identities; see docs/operating/backup.md")?;
         issuer::unseal(&issuer::read_keys(secrets_key)?, authority)?;
-        Ok(Beginning {
+        let beginning = Beginning {
             position: format!(
                 "{} {} {}\n",
                 registry.cluster().id.as_deref().unwrap_or_default(),
@@ -92,7 +93,8 @@ impl Beginning {
             cluster: head.cluster,
             authority: authority.clone(),
             node_id: registry.enrollment().next_node_id(),
-        })
+        };
+        Ok((beginning, Services::of(&registry)))
     }
 
     fn of_disk(master: &Service<'_>) -> Result<Option<Beginning>> {
@@ -131,6 +133,8 @@ pub(crate) fn main(mut args: Args) -> Result<ExitCode> {
         .zip(args.secrets_key.as_ref())
         .map(read)
         .transpose()?;
+    let (backup, services) = backup.unzip();
+    services.map(|it| it.add_to(&mut args.machine)).transpose()?;
     crate::commands::run_command(
         Init {
             args: &args,
@@ -265,7 +269,8 @@ impl Init<'_> {
         private::remove(&master.work_dir().join(INITIAL_STATE))?;
         self.change_names(&master).await?;
         let operator = machine.identity(&Role::Operator).operator(CALL_TIMEOUT)?;
-        tokens::print_join_commands(&operator, machine.kubernetes, self.fleet.is_none()).await?;
+        let has_manager = machine.identity(&Role::Manager).has_identity();
+        tokens::print_join_commands(&operator, has_manager, self.fleet.is_none()).await?;
         if self.fleet.is_some() {
             say("Continue with docs/operating/migrating-from-mesos.md. `mesoraft status` shows what is still open.");
         }

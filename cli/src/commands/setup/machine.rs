@@ -33,6 +33,9 @@ pub(super) struct Machine {
     /// Prepare for `mesoraft kubernetes create`: a master gets a manager and the ZooKeeper store, an agent can become a node
     #[arg(long = "kubernetes")]
     pub(super) kubernetes: bool,
+    /// `init --restore` of a cluster that has data in the ZooKeeper store.
+    #[arg(skip)]
+    pub(super) store: bool,
     /// `join --spare`.
     #[arg(skip)]
     pub(super) spare: bool,
@@ -55,6 +58,7 @@ impl Machine {
             hosts: Vec::new(),
             agent: None,
             kubernetes: false,
+            store: false,
             spare: false,
             relay: false,
             root,
@@ -72,6 +76,11 @@ impl Machine {
             relay: self.relay,
             has_hosts: !self.hosts.is_empty(),
         }
+    }
+
+    /// Whether its master gets the ZooKeeper store, with TLS only.
+    pub(super) fn adds_store(&self) -> bool {
+        self.kubernetes || self.store
     }
 
     pub(super) fn path(&self, relative: &str) -> PathBuf {

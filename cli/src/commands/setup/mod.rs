@@ -16,6 +16,7 @@ mod machine;
 mod plan;
 mod relay;
 mod removal;
+mod restored;
 mod service;
 mod settings;
 mod survey;

@@ -101,9 +101,9 @@ impl Backups {
     /// Runs until it is dropped.
     pub(crate) async fn run(self: Arc<Self>, context: Arc<Context>) {
         loop {
-            // `init` stores the authority after the first election, and cannot restore a backup without it.
+            // `init` stores the authority and then its identities after the first election. A restore needs both.
             let is_complete =
-                |it: &(Head, Registry)| !context.config.has_identity || it.1.enrollment().authority().is_ok();
+                |it: &(Head, Registry)| !context.config.has_identity || it.1.enrollment().identities().len() > 0;
             let Some((head, registry)) = current_snapshot(&context).await.ok().filter(is_complete) else {
                 tokio::time::sleep(QUORUM_RETRY_INTERVAL).await;
                 continue;
