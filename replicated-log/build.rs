@@ -5,7 +5,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     let descriptors = protox::compile(["protos/replicated_log.proto"], ["protos"])?;
     tonic_prost_build::configure()
         .bytes(".")
-        .codec_path("crate::network::checksummed::Codec")
+        .codec_path("crate::transport::checksummed::Codec")
         .btree_map(".")
         .compile_fds(descriptors)?;
     Ok(())

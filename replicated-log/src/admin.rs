@@ -21,9 +21,9 @@ pub use self::control::{Control, ControlError};
 pub use self::error::AdminError;
 use crate::NodeId;
 use crate::membership::start::LAG_MAX;
-use crate::network::proto::admin_client::AdminClient;
-use crate::network::proto::{self, StatusReply};
-use crate::network::{LEADER_ADDRESS, reason};
+use crate::transport::proto::admin_client::AdminClient;
+use crate::transport::proto::{self, StatusReply};
+use crate::transport::{LEADER_ADDRESS, reason};
 
 /// For how long opening a connection may take.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);

@@ -1,14 +1,15 @@
 //! Moves the leadership and swaps voters. `docs/operating/autopilot.md` has the rules.
 //!
 //! The leader makes an `observation`, the `planner` chooses at most one step without I/O, and this module carries it out. `speed`
-//! estimates what a commit would take with each voter in the lead.
+//! estimates what a commit would take with each voter in the lead. The `board` has what the loop exchanges with the application and the
+//! other members.
 
-pub(crate) mod controls;
+mod board;
 mod observation;
 mod planner;
 mod speed;
 
-use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::FutureExt;
@@ -18,18 +19,19 @@ use serde::Serialize;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
-use self::controls::OPERATOR;
-pub(crate) use self::observation::spares;
-pub(crate) use self::planner::voters::check_change;
+pub(crate) use self::board::Board;
+pub(crate) use self::observation::Observer;
 use self::planner::{Action, Plan, Planner, Step};
 pub(crate) use self::speed::fastest_of;
 use self::speed::{FACTOR, Voters};
 use crate::NodeId;
-use crate::liveness::handover;
+use crate::controls::OPERATOR;
+use crate::handover::Handover;
 use crate::membership::changes;
-use crate::network::proto;
-use crate::network::server::Context;
+use crate::status::Status;
 use crate::status::counters::Event;
+use crate::storage::log_store::LogStore;
+use crate::transport::proto;
 
 const INTERVAL: Duration = Duration::from_millis(250);
 /// While the leader is about to hand over for slowness.
@@ -122,137 +124,129 @@ impl AutopilotStatus {
     }
 }
 
-/// What the loop shares with the rest of the replica.
-#[derive(Default)]
+/// Carries out the planner's steps.
 pub(crate) struct Autopilot {
-    defects: watch::Sender<BTreeMap<NodeId, Vec<Defect>>>,
-    plan: watch::Sender<Plan>,
+    pub(crate) observer: Arc<Observer>,
+    pub(crate) handover: Arc<Handover>,
+    pub(crate) store: LogStore,
+    pub(crate) status: watch::Receiver<Status>,
 }
 
 impl Autopilot {
-    pub(crate) fn set_defects(&self, defects: BTreeMap<NodeId, Vec<Defect>>) {
-        self.defects
-            .send_if_modified(|known| std::mem::replace(known, defects) != *known);
+    /// Runs on every replica; acts while it leads.
+    pub(crate) async fn run(self) {
+        let (mut status, mut last_term) = (self.status.clone(), 0);
+        let mut review = std::pin::pin!(Fuse::terminated());
+        loop {
+            let elected = status.wait_for(|status| status.is_leader() && status.term > last_term);
+            let term = tokio::select! {
+                biased;
+                () = &mut review => continue,
+                term = elected.map(|status| status.map(|status| status.term)) => term,
+            };
+            let Ok(term) = term else { return };
+            if let Some(handicap) = self.lead(term).await {
+                review.set(self.review_handicap(handicap, Instant::now()).fuse());
+            }
+            self.observer.board.plan.send_replace(Plan::default());
+            last_term = term;
+        }
     }
 
-    /// Empty unless this replica leads.
-    pub(crate) fn plan(&self) -> Vec<String> {
-        self.plan.peek().notes.clone()
-    }
-
-    pub(crate) fn seeks_successor(&self) -> bool {
-        self.plan.peek().seeks_successor
-    }
-}
-
-/// Runs on every replica; acts while it leads.
-pub(crate) async fn run(context: Context) {
-    let (mut status, mut last_term) = (context.status.clone(), 0);
-    let mut review = std::pin::pin!(Fuse::terminated());
-    loop {
-        let elected = status.wait_for(|status| status.is_leader() && status.term > last_term);
-        let term = tokio::select! {
-            biased;
-            () = &mut review => continue,
-            term = elected.map(|status| status.map(|status| status.term)) => term,
-        };
-        let Ok(term) = term else { return };
-        if let Some(handicap) = lead(&context, term).await {
-            review.set(review_handicap(&context, handicap, Instant::now()).fuse());
-        }
-        context.peers.autopilot().plan.send_replace(Plan::default());
-        last_term = term;
-    }
-}
-
-/// Returns when the leadership of this term ends: with its commit time, if it was too slow.
-async fn lead(context: &Context, term: u64) -> Option<Duration> {
-    let (peers, mut planner) = (&context.peers, Planner::default());
-    let (mut defects, mut interval) = (peers.autopilot().defects.subscribe(), INTERVAL);
-    // Planning continues during a change of the voters, which waits for ever if the leader's disk hangs.
-    let mut change = std::pin::pin!(Fuse::terminated());
-    loop {
-        tokio::select! {
-            biased;
-            () = &mut change => {}
-            () = peers.tick(interval) => {}
-            Ok(()) = defects.changed() => {}
-        }
-        let status = peers.status();
-        if status.term != term || !status.running {
-            return None;
-        }
-        if !status.is_leader() {
-            continue;
-        }
-        let mut plan = planner.plan(&observation::observe(context, &status, !change.is_terminated()));
-        let (step, measures) = (plan.step.take(), plan.measures_speed);
-        peers.autopilot().plan.send_replace(plan);
-        interval = if measures { SLOW_INTERVAL } else { INTERVAL };
-        match step {
-            Some(Step {
-                action: action @ Action::HandOver { successor, handicap },
-                reason,
-            }) => {
-                let better = if handicap.is_some() { "faster" } else { "healthier" };
-                tracing::warn!(
-                    node_id = status.node_id,
-                    term,
-                    successor,
+    /// Returns when the leadership of this term ends: with its commit time, if it was too slow.
+    async fn lead(&self, term: u64) -> Option<Duration> {
+        let (Observer { board, monitor, .. }, mut planner) = (&*self.observer, Planner::default());
+        let (mut defects, mut interval) = (board.defects.subscribe(), INTERVAL);
+        // Planning continues during a change of the voters, which waits for ever if the leader's disk hangs.
+        let mut change = std::pin::pin!(Fuse::terminated());
+        loop {
+            tokio::select! {
+                biased;
+                () = &mut change => {}
+                () = monitor.ticks().tick(interval) => {}
+                Ok(()) = defects.changed() => {}
+            }
+            let status = self.status.peek().clone();
+            if status.term != term || !status.running {
+                return None;
+            }
+            if !status.is_leader() {
+                continue;
+            }
+            let mut plan = planner.plan(&self.observer.observe(&status, !change.is_terminated()));
+            let (step, measures) = (plan.step.take(), plan.measures_speed);
+            board.plan.send_replace(plan);
+            interval = if measures { SLOW_INTERVAL } else { INTERVAL };
+            match step {
+                Some(Step {
+                    action: action @ Action::HandOver { successor, handicap },
                     reason,
-                    "transferring leadership to a {better} member"
-                );
-                peers.record_action(&action.to_string(), &reason);
-                handicap.inspect(|time| peers.handover().set_handicap(*time));
-                handover::transfer(&context.raft, &context.pause, peers, &status, successor, &reason).await;
-                return handicap;
+                }) => {
+                    let better = if handicap.is_some() { "faster" } else { "healthier" };
+                    tracing::warn!(
+                        node_id = status.node_id,
+                        term,
+                        successor,
+                        reason,
+                        "transferring leadership to a {better} member"
+                    );
+                    self.record(action, &reason);
+                    handicap.inspect(|time| monitor.set_handicap(*time));
+                    self.handover.force(&status, successor, &reason).await;
+                    return handicap;
+                }
+                Some(step) => change.set(self.change_voters(step).fuse()),
+                // A handover must not rest on old samples of an idle disk.
+                None if measures => self.store.sample_disk().await,
+                None => {}
             }
-            Some(step) => change.set(change_voters(context, step).fuse()),
-            // A handover must not rest on old samples of an idle disk.
-            None if measures => context.store.sample_disk().await,
-            None => {}
         }
     }
-}
 
-async fn change_voters(context: &Context, Step { action, reason }: Step) {
-    let (Context { raft, peers, .. }, node_id) = (context, context.config.node_id);
-    let changed = match action {
-        Action::Swap { voter, spare } => {
-            let at = peers.seams().clock.now_micros();
-            peers
-                .controls()
-                .update(|controls| controls.swap = Some(proto::Swap { at, voter, spare }));
-            changes::swap(raft, peers, voter, spare).await.map(|()| true)
-        }
-        Action::Demote(voter) => changes::demote(raft, peers, voter).await.map(|()| true),
-        _ => changes::finish_change(raft).await,
-    };
-    match changed {
-        // Its initiator was only slow.
-        Ok(false) => {}
-        Ok(true) => {
-            if action == Action::FinishChange {
-                context.store.counters().count(Event::MembershipChangesFinished);
+    async fn change_voters(&self, Step { action, reason }: Step) {
+        let (observer, node_id) = (&self.observer, self.observer.config.node_id);
+        let changed = match action {
+            Action::Swap { voter, spare } => {
+                let at = observer.clock.now_micros();
+                observer
+                    .controls
+                    .update(|controls| controls.swap = Some(proto::Swap { at, voter, spare }));
+                observer.changes.swap(voter, spare).await.map(|()| true)
             }
-            tracing::warn!(node_id, %action, reason, "the autopilot has changed the voters");
-            peers.record_action(&action.to_string(), &reason);
-        }
-        Err(error) => {
-            tracing::warn!(node_id, %action, %error, "the autopilot cannot change the voters yet");
-            sleep(RETRY_PAUSE).await;
+            Action::Demote(voter) => observer.changes.demote(voter).await.map(|()| true),
+            _ => changes::finish_change(&observer.changes.raft).await,
+        };
+        match changed {
+            // Its initiator was only slow.
+            Ok(false) => {}
+            Ok(true) => {
+                if action == Action::FinishChange {
+                    self.store.counters().count(Event::MembershipChangesFinished);
+                }
+                tracing::warn!(node_id, %action, reason, "the autopilot has changed the voters");
+                self.record(action, &reason);
+            }
+            Err(error) => {
+                tracing::warn!(node_id, %action, %error, "the autopilot cannot change the voters yet");
+                sleep(RETRY_PAUSE).await;
+            }
         }
     }
-}
 
-/// Withdraws the handicap if the successor is fast, so leading was not what made this member slow.
-async fn review_handicap(context: &Context, handicap: Duration, handed_over: Instant) {
-    tokio::time::sleep_until(handed_over + SETTLING_TIME).await;
-    let (peers, status) = (&context.peers, context.peers.status());
-    let commit_time = status
-        .leader
-        .and_then(|leader| Voters::survey(peers, &status).commit_time(leader));
-    if commit_time.is_some_and(|time| FACTOR * time < handicap) {
-        peers.handover().set_handicap(Duration::ZERO);
+    fn record(&self, action: Action, reason: &str) {
+        let now = self.observer.clock.now_micros();
+        self.observer.controls.record_action(now, &action.to_string(), reason);
+    }
+
+    /// Withdraws the handicap if the successor is fast, so leading was not what made this member slow.
+    async fn review_handicap(&self, handicap: Duration, handed_over: Instant) {
+        tokio::time::sleep_until(handed_over + SETTLING_TIME).await;
+        let (monitor, status) = (&self.observer.monitor, self.status.peek().clone());
+        let commit_time = status
+            .leader
+            .and_then(|leader| Voters::survey(monitor, &status).commit_time(leader));
+        if commit_time.is_some_and(|time| FACTOR * time < handicap) {
+            monitor.set_handicap(Duration::ZERO);
+        }
     }
 }

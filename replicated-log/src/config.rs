@@ -7,8 +7,7 @@ use std::time::Duration;
 
 use crate::NodeId;
 use crate::error::ConfigError;
-use crate::membership::versions::Support;
-use crate::repair::Repair;
+use crate::status::repair::Repair;
 use crate::storage::log_store::{MemoryStore, NodeRecord};
 
 /// How fast the replicas notice that the leader is silent, at best.
@@ -45,6 +44,18 @@ impl Default for Timers {
     fn default() -> Self {
         Self::LAN
     }
+}
+
+/// What a replica says of its program.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Support {
+    /// The version up to which it understands everything.
+    pub version: u32,
+    /// The program's own version, for people; empty if it does not say.
+    pub program: String,
+    /// Which of the settings that all members should share are set, as words in any order; `None` if it does not say. Whoever
+    /// lacks one that a member has cannot join, and the leader tells of members that differ.
+    pub settings: Option<String>,
 }
 
 /// The configuration of one replica.

@@ -10,9 +10,9 @@ use openraft::raft::{AppendEntriesRequest, AppendResult, SnapshotResponse, VoteR
 use openraft::{EntryPayload, RaftNetworkFactory, RaftNetworkV2};
 
 use crate::LogPosition;
-use crate::log::Raft;
-use crate::proposals::waiting::Waiting;
+use crate::raft::Raft;
 use crate::raft::state_machine::Machine;
+use crate::raft::waiting::Waiting;
 use crate::storage::log_store::delayed::Delay;
 use crate::storage::log_store::{LogStore, MemoryStore, NodeRecord};
 use crate::storage::snapshot::{SnapshotData, SnapshotStore};
@@ -135,8 +135,6 @@ pub(crate) async fn replica(delay: &Delay) -> (Raft, Arc<SnapshotStore>) {
         waiting,
         Arc::clone(&snapshots),
         crate::Counters::default(),
-        crate::membership::versions::Versions::default(),
-        Default::default(),
         Default::default(),
     );
     let options = openraft::Config {

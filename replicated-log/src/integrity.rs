@@ -1,35 +1,33 @@
 //! Finds out whether a running replica's data is wrong. `docs/internals/repair.md` explains the checks.
 //!
-//! `hashes` compares the state with the other members', and `history` the writes that led to it. `incarnation` supersedes a
-//! directory, `progress` and `reverts` notice an older disk image, `scrub` damaged files, and `memory` a damaged state. A replica
-//! that must not continue goes into `quarantine`.
+//! `hashes` compares the state with the other members', `screening` notices an older disk image or another history in their calls,
+//! `reverts` a log that has shrunk, `scrub` damaged files, and `memory` a damaged state. A replica that must not continue goes into
+//! `quarantine`.
 
 pub(crate) mod hashes;
-pub(crate) mod incarnation;
-pub(crate) mod memory;
+mod memory;
 pub(crate) mod quarantine;
 pub(crate) mod reverts;
+pub(crate) mod screening;
 pub(crate) mod scrub;
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use seams::Peek;
 use serde::{Deserialize, Serialize};
-use tokio::sync::{Notify, watch};
+use tokio::sync::Notify;
 
-use self::hashes::{Hashes, Verdict};
-use self::quarantine::Quarantine;
+use self::hashes::Verdict;
+use self::quarantine::QuarantineSwitch;
 use self::reverts::Reverts;
 use crate::NodeId;
 use crate::config::ReplicaConfig;
-use crate::membership::restore::Origin;
-use crate::network::proto;
-use crate::repair::Repair;
+use crate::raft::applied::Hashes;
 use crate::status::Status;
-use crate::storage::directory::Directory;
+use crate::storage::log_store::LogStore;
 use crate::storage::progress::Progress;
 use crate::storage::staging::PastRepairs;
+use crate::transport::{Gossip, Teller, proto};
 use crate::types::history::History;
 
 /// Leaderships in a summary. The member that is ahead compares them with its whole history.
@@ -91,44 +89,33 @@ struct State {
     is_snapshot_suspect: bool,
 }
 
-/// The shared state of the checks.
+/// What the checks know about this replica's data, and what the other members have reported about theirs.
 pub(crate) struct Guard {
     node_id: NodeId,
-    repair: Option<Repair>,
-    reverts: Reverts,
-    data: Directory,
-    /// Without hashes.
-    summary: proto::Summary,
+    /// Hashes are comparable only within one.
+    release: String,
+    store: LogStore,
     hashes: Hashes,
-    origin: Origin,
+    reverts: Arc<Reverts>,
+    quarantine: QuarantineSwitch,
     state: Mutex<State>,
-    quarantine: watch::Sender<Option<Quarantine>>,
     scrub_requests: Notify,
-    scrubbing: tokio::sync::Mutex<()>,
 }
 
 impl Guard {
-    pub(crate) fn new(config: &ReplicaConfig, data: Directory, repairs: PastRepairs, origin: Origin) -> Guard {
+    pub(crate) fn new(config: &ReplicaConfig, store: LogStore, hashes: Hashes, repairs: PastRepairs) -> Guard {
         Guard {
             node_id: config.node_id,
-            repair: config.repair.clone(),
-            reverts: Reverts::default(),
-            data,
-            summary: proto::Summary {
-                release: format!("{} {}", config.support.program, config.support.version),
-                is_spare: config.is_spare,
-                zone: config.zone.clone(),
-                ..Default::default()
-            },
-            hashes: Hashes::default(),
-            origin,
+            release: format!("{} {}", config.support.program, config.support.version),
+            store,
+            hashes,
+            reverts: Arc::default(),
+            quarantine: QuarantineSwitch::new(config.repair.clone()),
             state: Mutex::new(State {
                 repairs,
                 ..State::default()
             }),
-            quarantine: watch::Sender::default(),
             scrub_requests: Notify::new(),
-            scrubbing: Default::default(),
         }
     }
 
@@ -136,23 +123,21 @@ impl Guard {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    pub(crate) fn data(&self) -> &Directory {
-        &self.data
-    }
-
-    pub(crate) fn hashes(&self) -> Hashes {
-        self.hashes.clone()
-    }
-
-    pub(crate) fn origin(&self) -> &Origin {
-        &self.origin
-    }
-
-    pub(crate) fn reverts(&self) -> &Reverts {
+    pub(crate) fn reverts(&self) -> &Arc<Reverts> {
         &self.reverts
     }
 
-    pub(crate) fn has_diverged(&self, member: NodeId) -> bool {
+    pub(crate) fn quarantine(&self) -> &QuarantineSwitch {
+        &self.quarantine
+    }
+
+    /// Up to the end of the log.
+    pub(crate) fn history_since(&self, index: u64) -> History {
+        let applied = self.hashes.history().since(index);
+        self.store.extend_history(applied)
+    }
+
+    fn has_diverged(&self, member: NodeId) -> bool {
         let state = self.state();
         let theirs = state
             .summaries
@@ -170,74 +155,17 @@ impl Guard {
         }
     }
 
-    pub(crate) fn summary(&self) -> proto::Summary {
+    fn summary(&self) -> proto::Summary {
         proto::Summary {
             hashes: self.hashes.to_wire(),
             history: Some(self.hashes.history().latest(SUMMARY_SPANS).into()),
-            ..self.summary.clone()
+            release: self.release.clone(),
+            ..Default::default()
         }
     }
 
-    pub(crate) fn summary_of(&self, member: NodeId) -> Option<proto::Summary> {
-        self.state().summaries.get(&member).cloned()
-    }
-
-    /// Whether a member was started as a spare, and its zone.
-    pub(crate) fn placement_of(&self, member: NodeId) -> (bool, Option<String>) {
-        let state = self.state();
-        let summary = state
-            .summaries
-            .get(&member)
-            .or((member == self.node_id).then_some(&self.summary));
-        summary.map_or((false, None), |it| {
-            (it.is_spare, Some(it.zone.clone()).filter(|zone| !zone.is_empty()))
-        })
-    }
-
-    pub(crate) fn progress_of(&self, member: NodeId) -> Option<Progress> {
+    fn progress_of(&self, member: NodeId) -> Option<Progress> {
         self.state().progress.get(&member).copied()
-    }
-
-    pub(crate) fn probed(&self, member: NodeId, progress: Option<proto::Progress>, summary: Option<proto::Summary>) {
-        let mut state = self.state();
-        state
-            .progress
-            .extend(progress.map(|progress| (member, progress.into())));
-        state.summaries.extend(summary.map(|summary| (member, summary)));
-    }
-
-    /// The member may return with another state.
-    pub(crate) fn disconnected(&self, member: NodeId) {
-        if let Some(summary) = self.state().summaries.get_mut(&member) {
-            (summary.hashes, summary.history) = (Vec::new(), None);
-        }
-    }
-
-    pub(crate) fn removed(&self, member: NodeId) {
-        let mut state = self.state();
-        state.summaries.remove(&member);
-        state.progress.remove(&member);
-        self.reverts.remove(member);
-    }
-
-    /// Ends this replica's service at once, and then its run. The first cause counts.
-    pub(crate) fn quarantine(&self, cause: Quarantine) {
-        self.quarantine.send_modify(|current| {
-            let reason = current.get_or_insert(cause).reason();
-            self.repair.iter().for_each(|repair| repair.show(reason, "restarting"));
-        });
-    }
-
-    pub(crate) fn watch_quarantine(&self) -> watch::Receiver<Option<Quarantine>> {
-        self.quarantine.subscribe()
-    }
-
-    /// Why this replica must take part in nothing any more.
-    pub(crate) fn check(&self) -> Result<(), String> {
-        self.quarantine
-            .peek()
-            .as_ref()
-            .map_or(Ok(()), |cause| Err(cause.reason().to_owned()))
     }
 
     fn verdict(&self, status: &Status) -> Verdict {
@@ -256,12 +184,12 @@ impl Guard {
     /// Why no other member may copy this one's data now.
     pub(crate) fn vouch(&self, status: &Status) -> Result<(), String> {
         match self.verdict(status) {
-            Verdict::Agreed => self.check(),
+            Verdict::Agreed => self.quarantine.check(),
             Verdict::Disputed(reason) | Verdict::Outvoted(reason) => Err(reason),
         }
     }
 
-    pub(crate) fn request_scrub(&self) {
+    fn request_scrub(&self) {
         self.scrub_requests.notify_one();
     }
 
@@ -273,5 +201,47 @@ impl Guard {
 
     pub(crate) fn is_snapshot_suspect(&self) -> bool {
         self.state().is_snapshot_suspect
+    }
+}
+
+impl Gossip for Guard {
+    fn teller(self: Arc<Self>) -> Teller {
+        Box::new(move |request, reply| {
+            reply.progress = Some(self.store.durable_progress().into());
+            if request.wants_summary() {
+                let (own, summary) = (self.summary(), reply.summary.get_or_insert_default());
+                (summary.release, summary.hashes, summary.history) = (own.release, own.hashes, own.history);
+            }
+        })
+    }
+
+    fn hear(&self, member: NodeId, reply: &mut proto::ProbeReply) {
+        let mut state = self.state();
+        state
+            .progress
+            .extend(reply.progress.map(|progress| (member, progress.into())));
+        if let Some(summary) = &mut reply.summary {
+            let summary = proto::Summary {
+                release: std::mem::take(&mut summary.release),
+                hashes: std::mem::take(&mut summary.hashes),
+                history: summary.history.take(),
+                ..Default::default()
+            };
+            state.summaries.insert(member, summary);
+        }
+    }
+
+    /// The member may return with another state.
+    fn disconnected(&self, member: NodeId) {
+        if let Some(summary) = self.state().summaries.get_mut(&member) {
+            (summary.hashes, summary.history) = (Vec::new(), None);
+        }
+    }
+
+    fn removed(&self, member: NodeId) {
+        let mut state = self.state();
+        state.summaries.remove(&member);
+        state.progress.remove(&member);
+        self.reverts.remove(member);
     }
 }

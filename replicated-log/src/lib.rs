@@ -1,10 +1,11 @@
 //! A replicated log: Raft over opaque commands, and a trait for the state machine that applies them.
 //!
 //! This crate knows how to make a command durable on a quorum, in one order, and to apply it on every replica. It
-//! must never know what a command means. Start reading at [`ReplicatedLog`] (the handle), then `proposals` (commands
-//! become entries), `storage` (what is on disk and when it counts as durable) and `raft` (committed entries become calls
-//! of [`StateMachine`]). `liveness` replaces a leader that has failed, and `autopilot` one that is unfit. `integrity`
-//! finds damage, and `repair` removes it. `membership` has the bootstrap, joins and removals.
+//! must never know what a command means. Start reading at [`ReplicatedLog`], the handle.
+//!
+//! The modules are layers, and each imports only from those below it: `types`, `storage`, `transport`, `raft` (the adapters for
+//! openraft), the subjects, and `log`, which assembles them. `ARCHITECTURE.md` draws the order, and `tests/replicas/layers.rs` enforces
+//! it.
 //!
 //! Promises:
 //! * A command acknowledged by [`ReplicatedLog::propose`] is durable on a quorum and applied on this replica.
@@ -19,39 +20,44 @@ mod admin;
 mod autopilot;
 mod compat;
 mod config;
+mod controls;
 mod error;
 #[cfg(test)]
 mod fixture;
+mod handover;
 mod integrity;
 mod liveness;
 mod log;
 mod membership;
-mod network;
 mod planted_bugs;
 mod proposals;
 mod raft;
+mod reads;
 mod repair;
+mod replication;
+mod services;
 mod status;
 mod storage;
+mod transport;
 mod types;
 
 pub use admin::{Admin, AdminError, Control, ControlError, Member, Members};
 pub use autopilot::{AutopilotEvent, AutopilotStatus, Certainty, Defect};
 pub use compat::*;
-pub use config::{ReplicaConfig, Timers};
+pub use config::{ReplicaConfig, Support, Timers};
 pub use error::{ConfigError, MembershipError, ProposeError, QueueFull, ReadError, StartError};
 pub use integrity::Integrity;
 pub use log::ReplicatedLog;
 pub use log::health::Health;
 pub use log::roll_call::Presence;
-pub use membership::versions::{Support, Survey};
-pub use network::tunnel::Tunnel;
+pub use membership::versions::Survey;
 pub use proposals::batcher::COMMAND_BYTES_MAX;
-pub use repair::Repair;
 pub use repair::stopped::{StoppedError, StoppedMember};
 pub use status::counters::{Counters, Event};
+pub use status::repair::Repair;
 pub use status::{Role, Status, StoredVote};
 pub use storage::log_store::MemoryStore;
+pub use transport::tunnel::Tunnel;
 pub use types::history::History;
 pub use types::state_machine::Restore;
 pub use types::state_machine::StateMachine;

@@ -3,8 +3,8 @@
 mod automation;
 pub(crate) mod health;
 mod membership;
-pub(crate) mod opening;
-pub(crate) mod read_index;
+mod opening;
+mod parts;
 mod reading;
 mod replica;
 pub(crate) mod roll_call;
@@ -23,17 +23,13 @@ use crate::Applied;
 use crate::config::ReplicaConfig;
 use crate::error::{ProposeError, QueueFull, StartError};
 use crate::membership::versions::Survey;
-use crate::raft::state_machine::Machine;
 use crate::status::Status;
 use crate::status::counters::Counters;
 use crate::types::erased;
 use crate::types::state_machine::StateMachine;
-use crate::types::type_config::TypeConfig;
 
 /// For how long a planned stop waits for the other replica to lead, beside the steps of an election.
 const HAND_OVER_PATIENCE: Duration = Duration::from_secs(2);
-
-pub(crate) type Raft = openraft::Raft<TypeConfig, Machine>;
 
 /// One replica of a replicated log. Cheap to clone; all clones are the same replica.
 ///
@@ -81,34 +77,34 @@ impl<S: StateMachine> ReplicatedLog<S> {
         reply: impl FnOnce(Result<Applied<S::Outcome>, ProposeError>) + Send + 'static,
     ) -> Result<(), QueueFull> {
         let reply = move |fate: Result<_, _>| reply(fate.map(erased::typed::<S>));
-        self.0.proposer.propose(command, Box::new(reply))
+        self.0.subjects.relay.proposer.propose(command, Box::new(reply))
     }
 
     /// Proposes `commands` in order at the leader, which may be another replica. Returns the reason as soon as one of
     /// them may have been lost. The caller then relays again what it has not seen applied, so the state machine must
     /// ignore duplicates. Leaders up to release 0.2.0 reject this.
     pub async fn relay(&self, commands: mpsc::Receiver<Bytes>) -> String {
-        crate::proposals::relay::to_leader(&self.0.proposer, &self.0.peers, self.status(), commands).await
+        self.0.subjects.relay.to_leader(commands).await
     }
 
     /// Opens a tunnel to a member, which may be this replica. It connects once its incoming side is polled.
     pub fn open_tunnel(&self, peer: crate::NodeId) -> crate::Tunnel {
-        crate::network::tunnel::open(self.0.peers.clone(), peer)
+        self.0.base.tunnels.open(peer)
     }
 
     /// The next tunnel that a member has opened to this replica.
     pub async fn accept_tunnel(&self) -> crate::Tunnel {
-        self.0.peers.tunnels().accept().await
+        self.0.base.tunnels.accept().await
     }
 
     /// The replica's state, now and whenever it changes.
     pub fn status(&self) -> watch::Receiver<Status> {
-        self.0.status.clone()
+        self.0.base.status.clone()
     }
 
     /// The version that the commands applied here have reached: every member understands what it stands for.
     pub fn version(&self) -> u32 {
-        self.0.peers.versions().reached()
+        self.0.base.versions.reached()
     }
 
     /// Lets this replica pack small entries into files, which is much faster, once [`ReplicatedLog::version`] has reached
@@ -121,38 +117,38 @@ impl<S: StateMachine> ReplicatedLog<S> {
     /// understood it. For tests.
     #[cfg(debug_assertions)]
     pub async fn rehearse(&self, since_version: u32) -> Result<(), String> {
-        let now = self.0.status.peek().clone();
-        crate::membership::versions::rehearse(&self.0.peers, &now, since_version).await
+        let now = self.0.base.status.peek().clone();
+        crate::membership::versions::rehearse(&self.0.base.transport, &now, since_version).await
     }
 
     /// What the members' programs support, as this replica has learned while it led. Sent after each round of questions.
     pub fn survey(&self) -> watch::Receiver<Survey> {
-        self.0.peers.versions().survey()
+        self.0.base.versions.survey()
     }
 
     /// Replaces [`Support::settings`](crate::Support::settings) of this replica.
     pub fn set_settings(&self, settings: String) {
-        self.0.peers.versions().set_settings(settings);
+        self.0.base.versions.set_settings(settings);
     }
 
     /// Sets a text that the leader reads with its [survey](Self::survey). Unlike settings, it may differ between members.
     pub fn describe(&self, description: String) {
-        self.0.peers.versions().describe(description);
+        self.0.base.versions.describe(description);
     }
 
     /// The descriptions in the last survey; empty unless this replica leads.
     pub fn descriptions(&self) -> std::collections::BTreeMap<crate::NodeId, String> {
-        self.0.peers.versions().descriptions()
+        self.0.base.versions.descriptions()
     }
 
     /// How long ago this replica last heard from another one that led; `None` if it has not since it was started.
     pub fn leader_silence(&self) -> Option<std::time::Duration> {
-        self.0.peers.contact().silence()
+        self.0.base.monitor.contact().silence()
     }
 
     /// What this replica has done since it was started.
     pub fn counters(&self) -> &Counters {
-        self.0.store.counters()
+        self.0.base.store.counters()
     }
 
     /// The address at which this replica listens for its peers.
@@ -162,7 +158,7 @@ impl<S: StateMachine> ReplicatedLog<S> {
 
     /// How many calls of replicas of other clusters, or meant for other nodes, were refused since the start.
     pub fn refused_calls(&self) -> u64 {
-        self.0.peers.refusals().count()
+        self.0.base.gate.refused()
     }
 
     /// Writes a snapshot soon, whatever the number of entries since the last.
@@ -192,8 +188,8 @@ impl<S: StateMachine> ReplicatedLog<S> {
     }
 
     async fn hand_over(&self) {
-        let node_id = self.0.config.node_id;
-        let before = self.0.status.peek().clone();
+        let node_id = self.0.base.config.node_id;
+        let before = self.0.base.status.peek().clone();
         if !before.is_leader() || before.voters.len() < 2 {
             return;
         }

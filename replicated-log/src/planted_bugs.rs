@@ -3,9 +3,9 @@
 
 use openraft::raft::AppendEntriesRequest;
 
-use crate::membership::start::decision::Responses;
 use crate::status::StoredVote;
 use crate::storage::log_store::ClusterId;
+use crate::transport::proto::IdentifyReply;
 use crate::types::type_config::{LogId, TypeConfig};
 
 /// Passes a deposed leader's request off as that of the leader who is `known`.
@@ -21,11 +21,8 @@ pub(crate) fn as_of_leader(
 }
 
 /// The cluster that the others name, of which an emptied replica then becomes a member.
-pub(crate) fn named_cluster(responses: &Responses) -> Option<ClusterId> {
-    responses
-        .values()
-        .flatten()
-        .find_map(|reply| reply.cluster_id.as_ref()?.parse().ok())
+pub(crate) fn named_cluster<'a>(mut replies: impl Iterator<Item = &'a IdentifyReply>) -> Option<ClusterId> {
+    replies.find_map(|reply| reply.cluster_id.as_ref()?.parse().ok())
 }
 
 /// What the bugs of the state machine remember.

@@ -2,4 +2,3 @@
 
 pub(crate) mod batcher;
 pub(crate) mod relay;
-pub(crate) mod waiting;

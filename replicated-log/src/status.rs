@@ -2,6 +2,7 @@
 
 pub(crate) mod counters;
 pub(crate) mod notices;
+pub(crate) mod repair;
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -7,6 +7,7 @@ pub(crate) mod recent;
 pub(crate) mod removed;
 pub(crate) mod runtime;
 pub(crate) mod state_machine;
+pub(crate) mod ticks;
 pub(crate) mod type_config;
 
 /// Tells a member's data directories apart. It is the leader's term and next index when it was issued, so later ones are greater.

@@ -9,10 +9,10 @@ use tonic::Code;
 use super::{ASK_TIMEOUT, Admin};
 use crate::NodeId;
 use crate::autopilot::AutopilotStatus;
-use crate::autopilot::controls::OPERATOR;
-use crate::network::proto::repair_client::RepairClient;
-use crate::network::proto::{ControlReply, ControlRequest, Controls};
-use crate::network::reason;
+use crate::controls::OPERATOR;
+use crate::transport::proto::repair_client::RepairClient;
+use crate::transport::proto::{ControlReply, ControlRequest, Controls};
+use crate::transport::reason;
 
 /// An operator's decision, which every member stores.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

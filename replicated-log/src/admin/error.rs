@@ -1,6 +1,6 @@
 //! Why an operator's question or change failed: refused and unknown are never mixed.
 
-use crate::network::proto::StatusReply;
+use crate::transport::proto::StatusReply;
 
 /// Why an operator's question was not answered, or a change not made.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

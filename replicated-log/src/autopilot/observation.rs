@@ -1,17 +1,22 @@
 //! The planner's input, and how the leader collects it.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
-use seams::Peek;
+use seams::{Clock, Peek};
 use tokio::time::Instant;
 
+use super::board::{Board, Placement};
 use super::speed::Voters;
 use super::{Certainty, Defect};
 use crate::NodeId;
-use crate::config::Timers;
-use crate::membership::changes::can_vote;
-use crate::network::server::Context;
+use crate::config::{ReplicaConfig, Timers};
+use crate::controls::ControlStore;
+use crate::liveness::monitor::Monitor;
+use crate::membership::changes::Changes;
+use crate::raft::view::CoreView;
+use crate::replication::client::SnapshotsInFlight;
 use crate::status::Status;
 
 #[derive(Clone, Debug, Default)]
@@ -49,11 +54,6 @@ pub(super) struct Observation {
     pub(super) recent_swap: Option<(NodeId, NodeId)>,
 }
 
-/// The learners that may replace a voter.
-pub(crate) fn spares(context: &Context, status: &Status) -> Vec<NodeId> {
-    observe(context, status, false).spares().map(|(id, _)| id).collect()
-}
-
 impl Observation {
     pub(super) fn voters(&self) -> impl Iterator<Item = (NodeId, &Member)> {
         self.members.iter().map(|(id, it)| (*id, it)).filter(|(_, it)| it.votes)
@@ -65,47 +65,66 @@ impl Observation {
     }
 }
 
-pub(super) fn observe(context: &Context, status: &Status, is_busy: bool) -> Observation {
-    let Context { config, peers, .. } = context;
-    let (membership, replaced, reports) = (peers.membership(), peers.annotations().spares, peers.links().reports());
-    let mut defects = peers.autopilot().defects.peek().clone();
-    let member = |(id, _): (NodeId, &str)| {
-        let (is_own, (is_spare, zone)) = (id == status.node_id, peers.guard().placement_of(id));
-        let is_reached = is_own
-            || reports.contains_key(&id)
-            || reports.values().flatten().any(|it| it.round_trips.contains_key(&id));
-        let report = reports.get(&id).and_then(Option::as_ref);
-        // For an application that ranks no defects.
-        let unfit = report
-            .filter(|it| it.is_unfit)
-            .map(|_| Defect::new(1, Certainty::Observed, "it is unfit to lead"));
-        let member = Member {
-            votes: membership.membership().voter_ids().any(|voter| voter == id),
-            is_spare,
-            is_replaced: replaced.contains(&id),
-            zone,
-            dead_for: (!is_reached).then(|| peers.links().silence(id)),
-            is_ready: is_own || (reports.contains_key(&id) && can_vote(&context.raft, peers, id).is_ok()),
-            defects: defects.remove(&id).unwrap_or_else(|| Vec::from_iter(unfit)),
+/// Collects observations.
+pub(crate) struct Observer {
+    pub(crate) config: Arc<ReplicaConfig>,
+    pub(crate) clock: Arc<dyn Clock>,
+    pub(crate) board: Arc<Board>,
+    pub(crate) core: CoreView,
+    pub(crate) controls: ControlStore,
+    pub(crate) monitor: Monitor,
+    pub(crate) snapshots: Arc<SnapshotsInFlight>,
+    pub(crate) changes: Changes,
+}
+
+impl Observer {
+    /// The learners that may replace a voter.
+    pub(crate) fn spares(&self, status: &Status) -> Vec<NodeId> {
+        self.observe(status, false).spares().map(|(id, _)| id).collect()
+    }
+
+    pub(super) fn observe(&self, status: &Status, is_busy: bool) -> Observation {
+        let (config, links) = (&self.config, self.monitor.links());
+        let (membership, replaced, reports) = (self.core.membership(), self.core.annotations().spares, links.reports());
+        let mut defects = self.board.defects.peek().clone();
+        let member = |(id, _): (NodeId, &str)| {
+            let (is_own, Placement { is_spare, zone }) = (id == status.node_id, self.board.placement_of(id));
+            let is_reached = is_own
+                || reports.contains_key(&id)
+                || reports.values().flatten().any(|it| it.round_trips.contains_key(&id));
+            let report = reports.get(&id).and_then(Option::as_ref);
+            // For an application that ranks no defects.
+            let unfit = report
+                .filter(|it| it.is_unfit)
+                .map(|_| Defect::new(1, Certainty::Observed, "it is unfit to lead"));
+            let member = Member {
+                votes: membership.membership().voter_ids().any(|voter| voter == id),
+                is_spare,
+                is_replaced: replaced.contains(&id),
+                zone: Some(zone).filter(|zone| !zone.is_empty()),
+                dead_for: (!is_reached).then(|| links.silence(id)),
+                is_ready: is_own || (reports.contains_key(&id) && self.changes.can_vote(id).is_ok()),
+                defects: defects.remove(&id).unwrap_or_else(|| Vec::from_iter(unfit)),
+            };
+            (id, member)
         };
-        (id, member)
-    };
-    let (is_paused, transfer, swap) = peers.controls().read(|it| (it.is_paused(), it.transfer, it.swap));
-    let age = |at| Duration::from_micros(peers.seams().clock.now_micros().abs_diff(at));
-    Observation {
-        now: Instant::now(),
-        leader: status.node_id,
-        members: status.members().map(member).collect(),
-        speeds: Voters::survey(peers, status),
-        timers: config.timers,
-        replace_voter_after: config.replace_voter_after,
-        is_paused,
-        is_chosen: transfer.is_some_and(|it| (it.term + 1, it.to) == (status.term, status.node_id)),
-        is_busy,
-        is_joint: membership.membership().get_joint_config().len() > 1,
-        is_sending_snapshot: peers.is_sending_snapshot(),
-        recent_swap: swap
-            .filter(|it| age(it.at) < config.replace_voter_after)
-            .map(|it| (it.voter, it.spare)),
+        let (is_paused, transfer, swap) = self.controls.read(|it| (it.is_paused(), it.transfer, it.swap));
+        let age = |at| Duration::from_micros(self.clock.now_micros().abs_diff(at));
+        Observation {
+            now: Instant::now(),
+            leader: status.node_id,
+            members: status.members().map(member).collect(),
+            speeds: Voters::survey(&self.monitor, status),
+            timers: config.timers,
+            replace_voter_after: config.replace_voter_after,
+            is_paused,
+            is_chosen: transfer.is_some_and(|it| (it.term + 1, it.to) == (status.term, status.node_id)),
+            is_busy,
+            is_joint: membership.membership().get_joint_config().len() > 1,
+            is_sending_snapshot: self.snapshots.any(),
+            recent_swap: swap
+                .filter(|it| age(it.at) < config.replace_voter_after)
+                .map(|it| (it.voter, it.spare)),
+        }
     }
 }

@@ -1,14 +1,13 @@
 //! Chooses the autopilot's next step. No I/O.
 //!
 //! The rule: after every single step, the cluster serves as well and tolerates as many failures as if nothing had been done.
-//! `succession` and `spares` each propose a step that keeps it, and at most one of those is taken. `voters` approves every
+//! `succession` and `spares` each propose a step that keeps it, and at most one of those is taken. `membership::voters` approves every
 //! change of the voters, also those that a joining member or an operator requests.
 
 mod spares;
 mod succession;
 #[cfg(test)]
 mod tests;
-pub(super) mod voters;
 
 use std::fmt;
 use std::time::Duration;

@@ -12,8 +12,8 @@ use std::time::Duration;
 
 use crate::NodeId;
 use crate::liveness::majority;
+use crate::liveness::monitor::Monitor;
 use crate::liveness::report::Report;
-use crate::network::Peers;
 use crate::status::Status;
 
 /// How many times slower than another member a slow leader is.
@@ -29,13 +29,13 @@ pub(super) struct Voters {
 }
 
 impl Voters {
-    pub(super) fn survey(peers: &Peers, status: &Status) -> Voters {
+    pub(super) fn survey(monitor: &Monitor, status: &Status) -> Voters {
         let mut voters = Voters {
             count: status.voters.len(),
-            reports: BTreeMap::from([(status.node_id, Report::own(peers, status))]),
+            reports: BTreeMap::from([(status.node_id, monitor.report(status))]),
             without_report: Vec::new(),
         };
-        for (member, report) in peers.links().reports() {
+        for (member, report) in monitor.links().reports() {
             match report {
                 _ if !status.voters.contains_key(&member) => {}
                 Some(report) => drop(voters.reports.insert(member, report)),
@@ -82,8 +82,8 @@ impl Voters {
 }
 
 /// See [`ReplicatedLog::hand_over_to`](crate::ReplicatedLog::hand_over_to).
-pub(crate) fn fastest_of(candidates: &[NodeId], peers: &Peers, status: &Status) -> Option<NodeId> {
-    let fastest = Voters::survey(peers, status)
+pub(crate) fn fastest_of(candidates: &[NodeId], monitor: &Monitor, status: &Status) -> Option<NodeId> {
+    let fastest = Voters::survey(monitor, status)
         .candidates()
         .filter(|(_, id)| candidates.contains(id))
         .min();

@@ -1,68 +1,23 @@
 //! Compares this replica's state hashes with the other members'.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use planted::RepairBug;
 use seams::Peek;
+use tokio::sync::watch;
 
+use super::Guard;
 use super::quarantine::Quarantine;
 use crate::NodeId;
-use crate::network::server::Context;
-use crate::network::{proto, wire};
 use crate::status::Status;
-use crate::types::history::History;
-use crate::types::type_config::LogId;
+use crate::transport::proto;
+use crate::types::ticks::Ticks;
 
 const INTERVAL: Duration = Duration::from_millis(500);
 /// Rounds before a dispute is reported. The hash that decides it may only be late.
 const DISPUTE_ROUNDS: u32 = 6;
-/// The last so many multiples of each power of two are kept.
-const MULTIPLES_KEPT: u64 = 4;
-const EXPONENT_MAX: u32 = 14;
-
-/// What identifies this replica's applied entries. Clones share it.
-#[derive(Clone, Default)]
-pub(crate) struct Hashes {
-    /// After recent entries, oldest first.
-    states: Arc<Mutex<Vec<(LogId, u128)>>>,
-    history: Arc<Mutex<History>>,
-}
-
-impl Hashes {
-    pub(crate) fn history(&self) -> MutexGuard<'_, History> {
-        self.history.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    pub(crate) fn record(&self, applied: LogId, hash: u128) {
-        let mut hashes = self.states.lock().unwrap_or_else(PoisonError::into_inner);
-        hashes.retain(|(id, _)| {
-            applied.index < id.index + (MULTIPLES_KEPT << id.index.trailing_zeros().min(EXPONENT_MAX))
-        });
-        hashes.push((applied, hash));
-    }
-
-    /// A snapshot has replaced the state.
-    pub(crate) fn reset(&self, history: History) {
-        *self.history() = history;
-        self.states.lock().unwrap_or_else(PoisonError::into_inner).clear();
-    }
-
-    pub(super) fn to_wire(&self) -> Vec<proto::StateHash> {
-        let encode = |(id, hash): &(LogId, u128)| proto::StateHash {
-            log_id: Some(wire::log_id(id)),
-            high: (hash >> 64) as u64,
-            low: *hash as u64,
-        };
-        self.states
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .iter()
-            .map(encode)
-            .collect()
-    }
-}
 
 #[derive(Debug)]
 pub(super) enum Verdict {
@@ -113,22 +68,18 @@ pub(super) fn compare(own: &proto::Summary, others: &BTreeMap<NodeId, proto::Sum
     verdict
 }
 
-pub(crate) async fn run(context: Context) {
-    let (guard, mut rounds) = (context.peers.guard(), 0_u32);
+pub(crate) async fn run(guard: Arc<Guard>, status: watch::Receiver<Status>, ticks: Ticks) {
+    let mut rounds = 0_u32;
     while !RepairBug::HashesIgnored.is_injected() {
-        context.peers.tick(INTERVAL).await;
-        let dispute = match guard.verdict(&context.status.peek()) {
+        ticks.tick(INTERVAL).await;
+        let dispute = match guard.verdict(&status.peek()) {
             Verdict::Agreed => None,
             Verdict::Disputed(reason) => Some(reason),
-            Verdict::Outvoted(reason) => return guard.quarantine(Quarantine::Wrong(reason)),
+            Verdict::Outvoted(reason) => return guard.quarantine.trip(Quarantine::Wrong(reason)),
         };
         rounds = if dispute.is_some() { rounds.saturating_add(1) } else { 0 };
         if rounds == DISPUTE_ROUNDS {
-            tracing::error!(
-                node_id = context.config.node_id,
-                dispute,
-                "the members disagree about the state"
-            );
+            tracing::error!(node_id = guard.node_id, dispute, "the members disagree about the state");
         }
         guard.state().dispute = dispute.filter(|_| rounds >= DISPUTE_ROUNDS);
     }
@@ -137,6 +88,7 @@ pub(crate) async fn run(context: Context) {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::raft::applied::Hashes;
     use crate::types::type_config::log_id;
 
     /// A member whose hash has been `value` since entry 100.

@@ -1,13 +1,18 @@
 //! Stops a replica whose files are readable but wrong, and keeps its next start from trusting them.
 
 use std::io;
+use std::sync::Arc;
 use std::time::Duration;
 
+use seams::{Clock, Peek};
 use serde::{Deserialize, Serialize};
+use tokio::sync::watch;
 use tokio::time::timeout;
 
-use crate::network::server::Context;
+use crate::controls::ControlStore;
+use crate::status::repair::Repair;
 use crate::storage::directory::{Directory, LOG};
+use crate::storage::log_store::LogStore;
 use crate::storage::log_store::codec::{decode_value, encode_value};
 use crate::storage::staging::{self, PastRepairs};
 
@@ -50,12 +55,10 @@ impl Quarantine {
         log.sync()
     }
 
-    /// Asks for a restart once the cause is stored. Without automatic repair the replica only fails.
-    async fn store(self, context: &Context) {
-        let Some(repair) = &context.config.repair else { return };
-        let now = context.peers.seams().clock.now_micros();
+    /// Asks for a restart once the cause is stored.
+    async fn store(self, repair: &Repair, data: &Directory, controls: &ControlStore, now: u64) {
         if let Quarantine::Memory(reason) = &self {
-            context.peers.record_action("restart from its files", reason);
+            controls.record_action(now, "restart from its files", reason);
         }
         let write = move |data: &Directory| match self {
             // Further records would delete the files that earlier repairs have kept.
@@ -65,10 +68,7 @@ impl Quarantine {
                 .child(LOG)
                 .replace_durably(FILE, &encode_value(&self).map_err(io::Error::other)?),
         };
-        let both = futures_util::future::try_join(
-            context.peers.guard().data().unblock(write),
-            context.peers.controls().flush(),
-        );
+        let both = futures_util::future::try_join(data.unblock(write), controls.flush());
         let written = timeout(WRITE_TIMEOUT, both).await;
         match written.map_err(io::Error::from).flatten() {
             Ok(((), ())) => repair.request_restart(),
@@ -77,12 +77,49 @@ impl Quarantine {
     }
 }
 
-pub(crate) async fn run(context: Context) {
-    let mut causes = context.peers.guard().watch_quarantine();
-    let cause = causes.wait_for(Option::is_some).await.map(|cause| cause.clone());
-    if let Ok(Some(cause)) = cause {
-        let reason = cause.reason().to_owned();
-        cause.store(&context).await;
-        context.store.fail(reason);
+/// Puts this replica into quarantine, and says whether it is. Clones are the same switch.
+#[derive(Clone)]
+pub(crate) struct QuarantineSwitch {
+    cause: watch::Sender<Option<Quarantine>>,
+    repair: Option<Repair>,
+}
+
+impl QuarantineSwitch {
+    pub(super) fn new(repair: Option<Repair>) -> Self {
+        let cause = watch::Sender::default();
+        QuarantineSwitch { cause, repair }
+    }
+
+    /// Ends this replica's service at once, and then its run. The first cause counts.
+    pub(crate) fn trip(&self, cause: Quarantine) {
+        self.cause.send_modify(|current| {
+            let reason = current.get_or_insert(cause).reason();
+            self.repair.iter().for_each(|repair| repair.show(reason, "restarting"));
+        });
+    }
+
+    pub(crate) fn watch(&self) -> watch::Receiver<Option<Quarantine>> {
+        self.cause.subscribe()
+    }
+
+    /// Why this replica must take part in nothing any more.
+    pub(super) fn check(&self) -> Result<(), String> {
+        self.cause
+            .peek()
+            .as_ref()
+            .map_or(Ok(()), |cause| Err(cause.reason().to_owned()))
+    }
+
+    /// Waits for a cause, and fails the replica. With automatic repair, the cause is stored first.
+    pub(crate) async fn run(self, data: Directory, controls: ControlStore, store: LogStore, clock: Arc<dyn Clock>) {
+        let mut causes = self.watch();
+        let cause = causes.wait_for(Option::is_some).await.map(|cause| cause.clone());
+        if let Ok(Some(cause)) = cause {
+            let reason = cause.reason().to_owned();
+            if let Some(repair) = &self.repair {
+                cause.store(repair, &data, &controls, clock.now_micros()).await;
+            }
+            store.fail(reason);
+        }
     }
 }

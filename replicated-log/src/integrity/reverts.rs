@@ -6,14 +6,7 @@ use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use crate::NodeId;
-use crate::types::type_config::LogId;
-
-/// The last entry that a member has acknowledged to the leader of a term.
-#[derive(Clone, Copy, Debug, PartialEq)]
-pub(crate) struct Acknowledged {
-    pub(crate) term: u64,
-    pub(crate) entry: LogId,
-}
+use crate::raft::view::Acknowledged;
 
 #[derive(PartialEq)]
 enum Revert {

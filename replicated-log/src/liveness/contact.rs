@@ -15,6 +15,7 @@ use tokio::time::Instant;
 
 use crate::NodeId;
 use crate::config::Timers;
+use crate::types::ticks::Ticks;
 use crate::types::type_config::Vote;
 
 /// Silence after which a leader is no longer named, in longest election timeouts: time for the others to elect and announce another,
@@ -146,11 +147,8 @@ impl LeaderContact {
         self.timers
     }
 
-    /// The next multiple of `period` since the start. Periodic work that waits for these shares its wake-ups, which cost an idle
-    /// replica more than the work.
-    pub(crate) fn next_tick(&self, period: Duration) -> Instant {
-        let now = Instant::now();
-        now + period - Duration::from_nanos_u128((now - self.started).as_nanos() % period.as_nanos())
+    pub(super) fn ticks(&self) -> Ticks {
+        Ticks(self.started)
     }
 
     /// Whether this round trip is short, and no recent delay has raised the timeout.
@@ -163,7 +161,7 @@ impl LeaderContact {
     pub(super) fn defer_probe(&self, round_trip: Duration) -> Option<Instant> {
         let timers = self.timers;
         self.is_quiet(round_trip).then(|| {
-            let due = self.next_tick(quiet_interval(timers));
+            let due = self.ticks().next(quiet_interval(timers));
             self.state().unprobed = due.saturating_duration_since(Instant::now() + timers.heartbeat);
             due
         })

@@ -13,21 +13,22 @@ use std::time::Duration;
 use futures_util::StreamExt;
 use futures_util::future::join_all;
 use futures_util::stream::FuturesUnordered;
-use openraft::errors::RaftError;
-use openraft::raft::{VoteRequest, VoteResponse};
-use seams::Peek;
+use openraft::raft::VoteRequest;
+use seams::{Peek, Seams};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 
 use super::contact::election_time;
 use super::endings;
-use super::report::{Report, conditions};
+use super::monitor::Monitor;
+use super::report::Report;
+use super::voting::vote_despite_lease;
 use crate::NodeId;
-use crate::log::Raft;
-use crate::network::{Peers, parse_log_id, proto};
+use crate::raft::Raft;
 use crate::status::Status;
 use crate::status::counters::Cause;
-use crate::types::type_config::{self, LogId, TypeConfig, Vote};
+use crate::transport::{Lane, Transport, bounded, parse_log_id, proto, wire};
+use crate::types::type_config::{self, LogId, Vote};
 
 /// Time for a reply to a poll or a nomination.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(2);
@@ -107,30 +108,14 @@ fn vote_ahead(nominee: NodeId, after: Vote, own: Option<Vote>) -> Option<Vote> {
     (after.committed && after.leader_id.voted_for != nominee && Some(vote) > own).then_some(vote)
 }
 
-/// Judges a request by its term and log alone.
-///
-/// openraft waives a lease only for a request that names the voter's current vote. `stored` can lag behind that, in which case the
-/// rejection names the right one.
-pub(crate) async fn vote_despite_lease(
-    raft: &Raft,
-    stored: Option<Vote>,
-    mut request: VoteRequest<TypeConfig>,
-) -> Result<VoteResponse<TypeConfig>, RaftError<TypeConfig>> {
-    request.leadership_transfer_from = stored;
-    let response = raft.vote(request.clone()).await?;
-    if response.vote_granted || Some(response.vote) == stored {
-        return Ok(response);
-    }
-    request.leadership_transfer_from = Some(response.vote);
-    raft.vote(request).await
-}
-
 /// Begins elections. Cheap to clone.
 #[derive(Clone)]
 pub(crate) struct Elector {
-    raft: Raft,
-    peers: Peers,
-    status: watch::Receiver<Status>,
+    pub(super) raft: Raft,
+    pub(super) monitor: Monitor,
+    pub(super) transport: Transport,
+    pub(super) seams: Seams,
+    pub(super) status: watch::Receiver<Status>,
     /// The vote after which this replica last campaigned, so that several nominations make one campaign.
     campaigned_after: watch::Sender<Option<Vote>>,
     /// No election is asked for before this moment.
@@ -138,10 +123,18 @@ pub(crate) struct Elector {
 }
 
 impl Elector {
-    pub(crate) fn new(raft: Raft, peers: Peers, status: watch::Receiver<Status>) -> Self {
+    pub(crate) fn new(
+        raft: Raft,
+        monitor: Monitor,
+        transport: Transport,
+        seams: Seams,
+        status: watch::Receiver<Status>,
+    ) -> Self {
         Elector {
             raft,
-            peers,
+            monitor,
+            transport,
+            seams,
             status,
             campaigned_after: watch::Sender::new(None),
             not_before: watch::Sender::new(Instant::now()),
@@ -156,32 +149,32 @@ impl Elector {
     /// Tells the failure detector that this process runs, and while it leads, that there is a leader.
     async fn tick(&self) {
         loop {
-            let (contact, is_leader) = (self.peers.contact(), self.status.peek().is_leader());
+            let (contact, is_leader) = (self.monitor.contact(), self.status.peek().is_leader());
             if is_leader && self.report().leads {
-                contact.leads(conditions(&self.peers));
+                contact.leads(self.monitor.conditions());
             } else {
-                contact.assess(conditions(&self.peers));
+                contact.assess(self.monitor.conditions());
             }
-            self.peers.tick(super::contact::quiet_interval(contact.timers())).await;
+            self.monitor
+                .ticks()
+                .tick(super::contact::quiet_interval(contact.timers()))
+                .await;
         }
     }
 
     async fn watch(&self) {
-        let timers = self.peers.contact().timers();
+        let timers = self.monitor.contact().timers();
         let mut poll_interval = timers.heartbeat;
         loop {
             let wait = self.time_until_due();
             if !wait.is_zero() {
                 poll_interval = timers.heartbeat;
                 // The timeout may shrink meanwhile.
-                let tick = self
-                    .peers
-                    .contact()
-                    .next_tick(timers.election_min.min(POLL_INTERVAL_MAX));
+                let tick = self.monitor.ticks().next(timers.election_min.min(POLL_INTERVAL_MAX));
                 sleep_until(tick.min(Instant::now() + wait.min(POLL_INTERVAL_MAX))).await;
                 continue;
             }
-            let vote = self.peers.store().vote();
+            let vote = self.monitor.store().vote();
             let answers = self.poll(None).await;
             if !self.time_until_due().is_zero() || !self.elect(vote, answers, false).await {
                 sleep(poll_interval.min(POLL_INTERVAL_MAX)).await;
@@ -197,8 +190,8 @@ impl Elector {
                 return Duration::MAX;
             }
         }
-        let silence = self.peers.contact().assess(conditions(&self.peers));
-        let backoff = match self.peers.contact().attempts() {
+        let silence = self.monitor.contact().assess(self.monitor.conditions());
+        let backoff = match self.monitor.contact().attempts() {
             0 => Duration::ZERO,
             _ => self.not_before.peek().saturating_duration_since(Instant::now()),
         };
@@ -206,40 +199,46 @@ impl Elector {
     }
 
     fn is_quorum(&self, includes: impl Fn(NodeId) -> bool) -> bool {
-        self.peers.links().is_quorum(&self.status.peek(), &includes)
+        self.monitor.links().is_quorum(&self.status.peek(), &includes)
     }
 
     fn report(&self) -> Report {
-        Report::own(&self.peers, &self.status.peek())
+        self.monitor.report(&self.status.peek())
     }
 
     /// Whether this replica has no working leader. Then openraft's lease on the last one must not keep it from voting.
-    pub(crate) fn wants_election(&self) -> bool {
+    pub(super) fn wants_election(&self) -> bool {
         self.report().wants_election
     }
 
     /// Asks the other voters, except one that is known to be gone. The suspected leader is waited for only if no majority has
     /// replied without it.
     pub(super) async fn poll(&self, except: Option<NodeId>) -> Vec<Answer> {
-        let (began, own_vote) = (Instant::now(), self.peers.store().vote());
+        let (began, own_vote) = (Instant::now(), self.monitor.store().vote());
         let voters = self.status.peek().voters.clone();
         let others = voters
             .iter()
-            .filter(|(voter, _)| **voter != self.peers.node_id() && Some(**voter) != except);
+            .filter(|(voter, _)| **voter != self.transport.node_id() && Some(**voter) != except);
         let suspect = own_vote
             .filter(|vote| vote.committed)
             .map(|vote| vote.leader_id.voted_for);
         let mut awaited = others.clone().filter(|(voter, _)| Some(**voter) != suspect).count();
         let mut questions = FuturesUnordered::new();
         for (&voter, address) in others {
-            questions.push(async move { (voter, self.peers.identify_member(voter, address, REPLY_TIMEOUT).await) });
+            questions.push(async move {
+                (
+                    voter,
+                    self.transport.identify_member(voter, address, REPLY_TIMEOUT).await,
+                )
+            });
         }
         let (mut answers, mut deadline) = (Vec::new(), began + REPLY_TIMEOUT);
         while let Ok(Some((voter, reply))) = timeout_at(deadline, questions.next()).await {
             awaited -= usize::from(Some(voter) != suspect);
             // The probes report a voter that does not answer.
             answers.extend(reply.ok().map(|reply| Answer::of(reply, own_vote)));
-            if self.is_quorum(|voter| voter == self.peers.node_id() || answers.iter().any(|it| it.node_id == voter)) {
+            if self.is_quorum(|voter| voter == self.transport.node_id() || answers.iter().any(|it| it.node_id == voter))
+            {
                 if awaited == 0 {
                     break;
                 }
@@ -251,7 +250,7 @@ impl Elector {
 
     /// Acts on a poll that began while `vote` was stored. Returns whether an election was asked for.
     pub(super) async fn elect(&self, vote: Option<Vote>, mut answers: Vec<Answer>, is_dead: bool) -> bool {
-        let (node_id, store) = (self.peers.node_id(), self.peers.store());
+        let (node_id, store) = (self.transport.node_id(), self.monitor.store());
         if !store.keeps_vote(vote) {
             return false;
         }
@@ -263,11 +262,11 @@ impl Elector {
         let Some(after) = nominee.vote else {
             return false;
         };
-        let is_dead = self.peers.contact().is_dead();
+        let is_dead = self.monitor.contact().is_dead();
         if let Some(ended) = vote.filter(|vote| vote.committed && vote.leader_id.voted_for != node_id && !is_dead) {
             let (leader, term) = (ended.leader_id.voted_for, ended.leader_id.term);
             tracing::warn!(node_id, leader, term, "a majority has lost contact with the leader");
-            self.peers.endings().record(term, endings::SILENT);
+            self.monitor.endings().record(term, endings::SILENT);
         }
         tracing::info!(
             node_id,
@@ -289,55 +288,78 @@ impl Elector {
 
     /// The disks of a busy machine may need more for a vote than was measured. The jitter parts voters that disagree.
     fn back_off(&self) {
-        let doublings = (self.peers.contact().count_attempt() - 1).min(BACKOFF_DOUBLINGS_MAX);
-        let pause = (election_time(self.peers.step_time()) * (1 << doublings)).min(BACKOFF_MAX);
-        let jitter = pause * u32::from(self.peers.seams().random_u64().to_le_bytes()[0]) / 512;
+        let doublings = (self.monitor.contact().count_attempt() - 1).min(BACKOFF_DOUBLINGS_MAX);
+        let pause = (election_time(self.monitor.step_time()) * (1 << doublings)).min(BACKOFF_MAX);
+        let jitter = pause * u32::from(self.seams.random_u64().to_le_bytes()[0]) / 512;
         self.not_before.send_replace(Instant::now() + pause + jitter);
     }
 
     /// Campaigns in the term after that of `after`, unless the vote has changed since or that was done already.
     pub(crate) async fn campaign(&self, after: Vote, is_dead: bool) {
-        let store = self.peers.store();
+        let store = self.monitor.store();
         if !store.keeps_vote(Some(after)) || self.campaigned_after.send_replace(Some(after)) == Some(after) {
             return;
         }
         let cause = is_dead.then_some(Cause::Takeover);
         store.counters().expect_campaign(after.leader_id.term, cause);
         if let Err(fatal) = self.raft.trigger().elect(false).await {
-            tracing::warn!(node_id = self.peers.node_id(), %fatal, "cannot start an election");
+            tracing::warn!(node_id = self.transport.node_id(), %fatal, "cannot start an election");
         }
     }
 
     /// Without this, voters whose timers are a little later would start their syncs only after this replica's.
     async fn announce_campaign(&self, after: Vote) {
-        let node_id = self.peers.node_id();
+        let node_id = self.transport.node_id();
         let Some(vote) = vote_ahead(node_id, after, Some(after)) else {
             return;
         };
         let mut voters = self.status.peek().voters.clone();
         voters.retain(|voter, _| ![node_id, after.leader_id.voted_for].contains(voter));
-        let timeout = election_time(self.peers.step_time());
+        let timeout = election_time(self.monitor.step_time());
         let announce = |voter| async move {
-            if let Err(error) = self.peers.announce_campaign(voter, vote, timeout).await {
+            let address = self.transport.address_of(voter).unwrap_or_default();
+            let request = wire::vote_request(&VoteRequest::new(vote, self.monitor.store().last_log_id()), true);
+            // The reply does not count, because this replica's own vote is not durable yet.
+            let reply = bounded(&address, timeout, async {
+                let request = self.transport.sign(request, voter)?;
+                self.transport.client(&address, Lane::Control)?.vote(request).await
+            });
+            if let Err(error) = reply.await {
                 tracing::debug!(node_id, voter, %error, "cannot announce a campaign");
             }
         };
         join_all(voters.into_keys().map(announce)).await;
     }
 
-    async fn nominate(&self, nominee: NodeId, after: Vote, is_dead: bool) {
-        if let Err(error) = self.peers.nominate(nominee, after, is_dead, REPLY_TIMEOUT).await {
-            tracing::info!(node_id = self.peers.node_id(), nominee, %error, "the nomination failed");
+    /// Asks a voter to [`campaign`](Self::campaign) if it still has the vote `after`.
+    async fn nominate(&self, nominee: NodeId, after: Vote, leader_is_dead: bool) {
+        let address = self.transport.address_of(nominee).unwrap_or_default();
+        let request = proto::TransferLeaderRequest {
+            from_leader: Some(wire::vote(&after)),
+            to_node: nominee,
+            last_log_id: None,
+            nomination: Some(proto::Nomination { leader_is_dead }),
+            chosen: None,
+        };
+        let reply = bounded(&address, REPLY_TIMEOUT, async {
+            let request = self.transport.sign(request, nominee)?;
+            self.transport
+                .client(&address, Lane::Control)?
+                .transfer_leader(request)
+                .await
+        });
+        if let Err(error) = reply.await {
+            tracing::info!(node_id = self.transport.node_id(), nominee, %error, "the nomination failed");
         }
     }
 
     async fn vote_ahead(&self, nominee: Answer, after: Vote) {
-        let node_id = self.peers.node_id();
-        let Some(vote) = vote_ahead(nominee.node_id, after, self.peers.store().vote()) else {
+        let node_id = self.transport.node_id();
+        let Some(vote) = vote_ahead(nominee.node_id, after, self.monitor.store().vote()) else {
             return;
         };
         let request = VoteRequest::new(vote, nominee.last_log_id);
-        match vote_despite_lease(&self.raft, self.peers.store().vote(), request).await {
+        match vote_despite_lease(&self.raft, self.monitor.store().vote(), request).await {
             Ok(response) => tracing::debug!(node_id, %vote, granted = response.vote_granted, "voted in advance"),
             Err(error) => tracing::warn!(node_id, %error, "cannot vote"),
         }
@@ -347,7 +369,6 @@ impl Elector {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::fixture;
     use crate::types::type_config::{log_id, vote};
 
     /// A follower of member 1 in term 1 that misses it.
@@ -375,21 +396,6 @@ mod tests {
                     .node_id,
                 expected
             );
-        }
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn a_lease_is_waived_even_if_the_stored_vote_lags_but_a_shorter_log_is_rejected() {
-        for stored in [Some(vote(1, 1, true)), Some(vote(1, 1, false)), None] {
-            let (raft, _) = fixture::replica(&Default::default()).await;
-            let first = fixture::append(vec![fixture::members()], None);
-            let last_log_id = raft.append_entries(first).await.unwrap().unwrap();
-            let request = |last_log_id| VoteRequest::new(vote(2, 3, false), last_log_id);
-            assert!(!raft.vote(request(last_log_id)).await.unwrap().vote_granted);
-            for (last_log_id, is_granted) in [(None, false), (last_log_id, true)] {
-                let response = vote_despite_lease(&raft, stored, request(last_log_id)).await;
-                assert_eq!(response.unwrap().vote_granted, is_granted, "{stored:?}");
-            }
         }
     }
 

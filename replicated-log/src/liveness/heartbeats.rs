@@ -5,22 +5,22 @@ use std::time::Duration;
 
 use tokio::sync::watch;
 
-use crate::log::Raft;
-use crate::network::Peers;
+use super::monitor::Monitor;
+use crate::raft::Raft;
 use crate::status::Status;
 
 const INTERVAL: Duration = Duration::from_millis(100);
 
 /// Runs on every replica; acts while it leads.
-pub(crate) async fn run(raft: Raft, peers: Peers, mut status: watch::Receiver<Status>) {
-    let (configured, links) = (peers.contact().timers().heartbeat, peers.links());
+pub(crate) async fn run(raft: Raft, monitor: Monitor, mut status: watch::Receiver<Status>) {
+    let (configured, links) = (monitor.contact().timers().heartbeat, monitor.links());
     while status.wait_for(Status::is_leader).await.is_ok() {
         let interval = match links.has_older_release() {
             true => configured,
             false => configured.max(INTERVAL),
         };
-        peers.tick(interval).await;
-        if !links.all_follow(peers.store().vote()) && raft.trigger().heartbeat().await.is_err() {
+        monitor.ticks().tick(interval).await;
+        if !links.all_follow(monitor.store().vote()) && raft.trigger().heartbeat().await.is_err() {
             // The core has stopped, and the status says why.
             return;
         }

@@ -11,6 +11,7 @@ use super::report::Report;
 use crate::NodeId;
 use crate::config::Timers;
 use crate::status::Status;
+use crate::storage::log_store::DiskSpeed;
 use crate::types::recent::Recent;
 use crate::types::type_config::Vote;
 
@@ -257,9 +258,9 @@ impl Links {
         votes.any(|vote| vote.leader_id.term > term)
     }
 
-    /// The longest round trip to a member that answers, plus the longest typical sync of those members and `own_sync`.
-    pub(crate) fn step_time(&self, own_sync: Duration) -> Duration {
-        let (mut round_trip, mut sync) = (Duration::ZERO, own_sync);
+    /// The longest round trip to a member that answers, plus the longest typical sync of those members and this replica.
+    pub(crate) fn step_time(&self, own: DiskSpeed) -> Duration {
+        let (mut round_trip, mut sync) = (Duration::ZERO, own.typical.unwrap_or_default());
         for link in self.links().values().filter(|link| !self.is_down(link)) {
             round_trip = round_trip.max(link.round_trip());
             let theirs = link.report.as_ref().and_then(|report| report.disk.typical);
@@ -327,7 +328,11 @@ mod tests {
         assert_eq!(links.shortest_step_time(), Duration::ZERO);
         links.probed(2, Duration::from_millis(1), None);
         assert_eq!(links.shortest_step_time(), Duration::from_millis(1));
-        assert_eq!(links.step_time(Duration::from_millis(2)), Duration::from_millis(302));
+        let own = DiskSpeed {
+            typical: Some(Duration::from_millis(2)),
+            pending: Duration::ZERO,
+        };
+        assert_eq!(links.step_time(own), Duration::from_millis(302));
         advance(Duration::from_secs(2)).await;
         assert_eq!(links.unreachable(), [(2, "no reply for 2 s".to_owned())].into());
         assert!(links.round_trips().keys().eq(&[3]));

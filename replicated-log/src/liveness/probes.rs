@@ -1,24 +1,26 @@
-//! Probes every other member, and this replica's own disk, for as long as the replica runs.
+//! Probes every other member for as long as the replica runs, and answers their probes.
 //!
 //! The probes to one member share a stream and do not wait for each other's replies, so replies come at the same pace however long
 //! the round trip is.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::convert::Infallible;
+use std::sync::Arc;
 use std::time::Duration;
 
-use seams::PeekAndUpdate;
+use futures_util::StreamExt;
+use seams::{Peek, PeekAndUpdate};
 use tokio::sync::{mpsc, watch};
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tokio_stream::wrappers::ReceiverStream;
-use tonic::Code;
+use tonic::{Code, Streaming};
 
-use super::report::{Report, conditions};
+use super::monitor::Monitor;
+use super::report::Report;
 use crate::NodeId;
-use crate::network::{Lane, Peers, proto, reason};
 use crate::status::Status;
-use crate::types::type_config::Vote;
+use crate::transport::{Gossip, Lane, Replies, Transport, proto, reason};
 
 /// Time to open the stream, and for a reply of an older release. A dead connection is found sooner, by its keepalive.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(10);
@@ -38,88 +40,110 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 const PADDING_INTERVAL: Duration = Duration::from_secs(1);
 /// Unanswered probes to one member at most.
 const IN_FLIGHT_MAX: usize = 128;
-/// How often it is checked whether the disk has to be measured.
-const DISK_INTERVAL: Duration = Duration::from_millis(250);
 
-/// Keeps a prober running for each other member.
-pub(crate) async fn run(peers: Peers, mut status: watch::Receiver<Status>) {
-    let leader = watch::Sender::new(None);
-    let mut tasks = JoinSet::new();
-    let mut probers: BTreeMap<NodeId, AbortHandle> = BTreeMap::new();
-    loop {
-        {
-            let status = status.peek_and_update();
-            let named = status.vote.committed.then_some(status.vote.node_id);
-            leader.send_if_modified(|leader| std::mem::replace(leader, named) != named);
-            // A leader that removes itself is no member any more, and still leads until that is committed.
-            probers.retain(|member, prober| {
-                let keep = status.address_of(*member).is_some() || named == Some(*member);
-                if !keep {
-                    prober.abort();
-                    peers.links().remove(*member);
-                    peers.guard().removed(*member);
-                }
-                keep
-            });
-            for (member, address) in status.members().filter(|(member, _)| *member != status.node_id) {
-                probers.entry(member).or_insert_with(|| {
-                    peers.links().add(member);
-                    let prober = Prober {
-                        peers: peers.clone(),
-                        member,
-                        address: address.to_owned(),
-                        leader: leader.subscribe(),
-                    };
-                    tasks.spawn(prober.run())
-                });
+/// Both sides of the probes. Cheap to clone.
+#[derive(Clone)]
+pub(crate) struct Probes {
+    pub(crate) monitor: Monitor,
+    pub(crate) transport: Transport,
+    pub(crate) status: watch::Receiver<Status>,
+    /// The other subjects whose state travels with the replies.
+    pub(crate) gossip: Arc<[Arc<dyn Gossip>]>,
+}
+
+impl Probes {
+    /// Answers each probe of one stream. What rarely changes is sent only when it has.
+    pub(crate) fn answer(
+        &self,
+        caller: Option<NodeId>,
+        requests: Streaming<proto::ProbeRequest>,
+    ) -> Replies<proto::ProbeReply> {
+        let (monitor, status) = (self.monitor.clone(), self.status.clone());
+        let (mut endings, mut evidence) = (monitor.endings().watch(), monitor.standing().watch_evidence());
+        endings.mark_changed();
+        evidence.mark_changed();
+        let mut tellers = Vec::from_iter(self.gossip.iter().cloned().map(Gossip::teller));
+        Box::pin(requests.map(move |request| {
+            let (request, mut reply) = (request?, proto::ProbeReply::default());
+            tellers.iter_mut().for_each(|tell| tell(&request, &mut reply));
+            let status = status.peek();
+            let mut report = monitor.report(&status);
+            // A replica that was removed while it was down has to miss its leader, or it never finds that out.
+            report.leads &= caller.is_some_and(|caller| status.address_of(caller).is_some());
+            reply.report = Some(report.into());
+            let (evidence, endings) = (evidence.peek_and_update(), endings.peek_and_update());
+            reply.evidence = evidence.has_changed().then(|| evidence.clone());
+            if endings.has_changed() {
+                reply.endings = endings.clone();
             }
-        }
-        // Aborted tasks are collected, so that the set does not grow.
-        while tasks.try_join_next().is_some() {}
-        if status.changed().await.is_err() {
-            return;
-        }
+            Ok(reply)
+        }))
     }
-}
 
-/// The leader with this vote has advanced the commit index, which proves more than a probe does.
-pub(crate) fn saw_commit(peers: &Peers, vote: Vote) {
-    if peers.contact().is_confirmation_due() && !peers.contact().is_dead() && peers.links().claims_to_lead(vote) {
-        let conditions = conditions(peers);
-        if conditions.vote == Some(vote) {
-            peers.contact().confirmed(conditions);
-        }
-    }
-}
-
-/// Measures the disk while nothing else is written to it.
-pub(crate) async fn measure_disk(peers: Peers) {
-    let store = peers.store();
-    loop {
-        peers.tick(DISK_INTERVAL).await;
-        if store.needs_sample() {
-            store.sample_disk().await;
+    /// Keeps a prober running for each other member.
+    pub(crate) async fn run(self) {
+        let mut status = self.status.clone();
+        let leader = watch::Sender::new(None);
+        let mut tasks = JoinSet::new();
+        let mut probers: BTreeMap<NodeId, AbortHandle> = BTreeMap::new();
+        loop {
+            {
+                let status = status.peek_and_update();
+                let named = status.vote.committed.then_some(status.vote.node_id);
+                leader.send_if_modified(|leader| std::mem::replace(leader, named) != named);
+                // A leader that removes itself is no member any more, and still leads until that is committed.
+                probers.retain(|member, prober| {
+                    let keep = status.address_of(*member).is_some() || named == Some(*member);
+                    if !keep {
+                        prober.abort();
+                        self.monitor.links().remove(*member);
+                        self.gossip.iter().for_each(|subject| subject.removed(*member));
+                    }
+                    keep
+                });
+                for (member, address) in status.members().filter(|(member, _)| *member != status.node_id) {
+                    probers.entry(member).or_insert_with(|| {
+                        self.monitor.links().add(member);
+                        let prober = Prober {
+                            monitor: self.monitor.clone(),
+                            transport: self.transport.clone(),
+                            gossip: Arc::clone(&self.gossip),
+                            member,
+                            address: address.to_owned(),
+                            leader: leader.subscribe(),
+                        };
+                        tasks.spawn(prober.run())
+                    });
+                }
+            }
+            // Aborted tasks are collected, so that the set does not grow.
+            while tasks.try_join_next().is_some() {}
+            if status.changed().await.is_err() {
+                return;
+            }
         }
     }
 }
 
 /// Keeps the connection for entries open, so that it is ready when this replica is elected, and replaces it if it alone stops
 /// working, as when a firewall forgets it. A check waits behind the entries sent before it, so it gets the time that they may need.
-async fn guard_entries_lane(peers: &Peers, member: NodeId, address: &str) -> Infallible {
+async fn guard_entries_lane(monitor: &Monitor, transport: &Transport, member: NodeId, address: &str) -> Infallible {
     let (mut earlier_bytes, mut last_took) = (0, Duration::ZERO);
     loop {
-        let bytes = peers.links().take_sent_bytes(member);
+        let bytes = monitor.links().take_sent_bytes(member);
         let backlog = bytes.saturating_add(std::mem::replace(&mut earlier_bytes, bytes));
         let draining = Duration::from_secs((backlog / SLOW_LINK_BYTES_PER_SECOND) as u64) + 2 * last_took;
         let began = Instant::now();
-        let checked = peers.identify_on(Lane::Entries, address, LANE_TIMEOUT + draining).await;
+        let checked = transport
+            .identify_on(Lane::Entries, address, LANE_TIMEOUT + draining)
+            .await;
         last_took = began.elapsed();
         if let Err(error) = checked {
             tracing::debug!(member, %error, "replacing the replication connection");
-            peers.close(address, Lane::Entries);
+            transport.close(address, Lane::Entries);
             last_took = Duration::ZERO;
         }
-        peers.tick(LANE_INTERVAL).await;
+        monitor.ticks().tick(LANE_INTERVAL).await;
     }
 }
 
@@ -134,7 +158,9 @@ fn request(padding_due: &mut Instant) -> proto::ProbeRequest {
 }
 
 struct Prober {
-    peers: Peers,
+    monitor: Monitor,
+    transport: Transport,
+    gossip: Arc<[Arc<dyn Gossip>]>,
     member: NodeId,
     address: String,
     /// The member that the stored vote names as the leader.
@@ -144,23 +170,24 @@ struct Prober {
 impl Prober {
     async fn run(mut self) {
         loop {
-            if let Some(address) = self.peers.address_of(self.member) {
+            if let Some(address) = self.transport.address_of(self.member) {
                 self.address = address;
             }
-            let (peers, member, address) = (self.peers.clone(), self.member, self.address.clone());
+            let (monitor, transport) = (self.monitor.clone(), self.transport.clone());
+            let (member, address) = (self.member, self.address.clone());
             let failure = tokio::select! {
                 biased;
                 failure = self.probe() => failure,
-                never = guard_entries_lane(&peers, member, &address) => match never {},
+                never = guard_entries_lane(&monitor, &transport, member, &address) => match never {},
             };
             if let Some(failure) = failure {
-                self.peers.links().failed(self.member, failure);
-                self.peers.guard().disconnected(self.member);
+                self.monitor.links().failed(self.member, failure);
+                self.gossip.iter().for_each(|subject| subject.disconnected(member));
                 // After a partition TCP would wait for as long again before it retransmits.
-                self.peers.close(&self.address, Lane::Entries);
+                self.transport.close(&self.address, Lane::Entries);
             }
-            if self.peers.links().silence(self.member) > SNAPSHOT_SILENCE_MAX {
-                self.peers.close(&self.address, Lane::Snapshots);
+            if self.monitor.links().silence(self.member) > SNAPSHOT_SILENCE_MAX {
+                self.transport.close(&self.address, Lane::Snapshots);
             }
             sleep(RETRY_INTERVAL).await;
         }
@@ -176,11 +203,15 @@ impl Prober {
     }
 
     fn interval(&mut self) -> Duration {
-        let (leader, contact, links) = (*self.leader.peek_and_update(), self.peers.contact(), self.peers.links());
+        let (leader, contact, links) = (
+            *self.leader.peek_and_update(),
+            self.monitor.contact(),
+            self.monitor.links(),
+        );
         match leader {
             Some(leader) if leader == self.member => contact.timers().heartbeat,
             // Nothing depends on a link between followers before the next election, whose poll tests it.
-            Some(leader) if leader != self.peers.node_id() && contact.is_quiet(links.round_trip(self.member)) => {
+            Some(leader) if leader != self.transport.node_id() && contact.is_quiet(links.round_trip(self.member)) => {
                 links.slow_interval().max(FOLLOWER_INTERVAL)
             }
             _ => links.slow_interval(),
@@ -190,9 +221,15 @@ impl Prober {
     /// Probes until the stream fails.
     async fn stream(&mut self) -> Result<Infallible, tonic::Status> {
         let (requests, outgoing) = mpsc::channel(IN_FLIGHT_MAX);
-        let opening = self
-            .peers
-            .probe(self.member, &self.address, ReceiverStream::new(outgoing));
+        let opening = async {
+            let requests = self.transport.sign(ReceiverStream::new(outgoing), self.member)?;
+            let replies = self
+                .transport
+                .client(&self.address, Lane::Control)?
+                .probe(requests)
+                .await;
+            replies.map(tonic::Response::into_inner)
+        };
         let opened = timeout(REPLY_TIMEOUT, opening).await;
         let mut replies = opened.map_err(|_| tonic::Status::deadline_exceeded("no reply to the first probe"))??;
         let mut in_flight = VecDeque::new();
@@ -205,8 +242,8 @@ impl Prober {
                     let sent: Option<Instant> = in_flight.pop_front();
                     let sent = sent.ok_or_else(|| tonic::Status::internal("a reply without a probe"))?;
                     if self.record(sent.elapsed(), reply) && in_flight.is_empty() {
-                        let round_trip = self.peers.links().round_trip(self.member);
-                        due = self.peers.contact().defer_probe(round_trip).unwrap_or(due);
+                        let round_trip = self.monitor.links().round_trip(self.member);
+                        due = self.monitor.contact().defer_probe(round_trip).unwrap_or(due);
                     }
                 }
                 () = sleep_until(due) => {
@@ -214,7 +251,7 @@ impl Prober {
                         in_flight.push_back(Instant::now());
                     }
                     let interval = self.interval();
-                    due = self.peers.contact().next_tick(interval);
+                    due = self.monitor.ticks().next(interval);
                 }
                 Ok(()) = self.leader.changed() => due = Instant::now(),
             }
@@ -222,18 +259,19 @@ impl Prober {
     }
 
     /// Returns whether the reply is a sign of life of the leader.
-    fn record(&self, round_trip: Duration, reply: proto::ProbeReply) -> bool {
-        for (term, reason) in reply.endings {
-            self.peers.endings().record(term, &reason);
+    fn record(&self, round_trip: Duration, mut reply: proto::ProbeReply) -> bool {
+        for (term, reason) in std::mem::take(&mut reply.endings) {
+            self.monitor.endings().record(term, &reason);
         }
-        if let Some(evidence) = reply.evidence {
-            self.peers.links().set_evidence(self.member, evidence);
+        if let Some(evidence) = reply.evidence.take() {
+            self.monitor.links().set_evidence(self.member, evidence);
         }
-        self.peers.controls().merge(reply.controls);
-        self.peers.guard().probed(self.member, reply.progress, reply.summary);
+        self.gossip
+            .iter()
+            .for_each(|subject| subject.hear(self.member, &mut reply));
         let report = Report::from(reply.report.unwrap_or_default());
         let leads_in = report.vote.filter(|_| report.leads).map(|vote| vote.leader_id.term);
-        self.peers.links().probed(self.member, round_trip, Some(report));
+        self.monitor.links().probed(self.member, round_trip, Some(report));
         self.confirm(leads_in)
     }
 
@@ -242,14 +280,14 @@ impl Prober {
         let Some(term) = leads_in else {
             return false;
         };
-        let conditions = conditions(&self.peers);
+        let conditions = self.monitor.conditions();
         let followed = conditions
             .vote
             .map(|vote| (vote.leader_id.term, vote.leader_id.voted_for));
         let is_followed = followed == Some((term, self.member));
         if is_followed {
-            self.peers.contact().heard();
-            self.peers.contact().confirmed(conditions);
+            self.monitor.contact().heard();
+            self.monitor.contact().confirmed(conditions);
         }
         is_followed
     }
@@ -259,15 +297,15 @@ impl Prober {
         loop {
             let sent = Instant::now();
             let reply = self
-                .peers
+                .transport
                 .identify_member(self.member, &self.address, REPLY_TIMEOUT)
                 .await?;
             if reply.report.is_some() {
                 return Ok(());
             }
-            self.peers.links().probed(self.member, sent.elapsed(), None);
+            self.monitor.links().probed(self.member, sent.elapsed(), None);
             // 0.1.0 does not say its term.
-            let own_term = || Some(self.peers.store().vote()?.leader_id.term);
+            let own_term = || Some(self.monitor.store().vote()?.leader_id.term);
             self.confirm(
                 reply
                     .term

@@ -13,15 +13,12 @@ use std::time::Duration;
 use futures_util::future::{Either, select};
 use seams::{BoxStream, PeekAndUpdate};
 use tokio::io::AsyncReadExt;
-use tokio::sync::watch;
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::election::Elector;
 use super::endings;
 use crate::NodeId;
-use crate::network::Peers;
-use crate::status::Status;
 use crate::status::counters::Event;
 
 /// For how long a connect may take.
@@ -32,13 +29,17 @@ const CONNECT_PAUSE: Duration = Duration::from_millis(100);
 const RECONNECT_PAUSE: Duration = Duration::from_millis(1);
 
 /// Watches all other voters for as long as this replica runs.
-pub(crate) async fn run(elector: Elector, peers: Peers, mut status: watch::Receiver<Status>) {
+pub(crate) async fn run(elector: Elector) {
+    let mut status = elector.status.clone();
     let mut watchers = JoinSet::new();
     let mut watched: BTreeMap<(NodeId, String), AbortHandle> = BTreeMap::new();
     loop {
         let wanted: Vec<(NodeId, String)> = {
             let status = status.peek_and_update();
-            let others = status.voters.iter().filter(|(id, _)| **id != peers.node_id());
+            let others = status
+                .voters
+                .iter()
+                .filter(|(id, _)| **id != elector.transport.node_id());
             others.map(|(id, address)| (*id, address.clone())).collect()
         };
         watched.retain(|key, watcher| {
@@ -52,7 +53,6 @@ pub(crate) async fn run(elector: Elector, peers: Peers, mut status: watch::Recei
             watched.entry(key.clone()).or_insert_with(|| {
                 let watcher = Watcher {
                     elector: elector.clone(),
-                    peers: peers.clone(),
                     peer: key.0,
                     address: key.1,
                 };
@@ -69,7 +69,6 @@ pub(crate) async fn run(elector: Elector, peers: Peers, mut status: watch::Recei
 
 struct Watcher {
     elector: Elector,
-    peers: Peers,
     peer: NodeId,
     address: String,
 }
@@ -90,8 +89,8 @@ impl Watcher {
 
     async fn connect(&self) -> io::Result<BoxStream> {
         // Nothing is sent or believed on this connection. A handshake would blur what a reset proves.
-        let network = self.peers.seams().unencrypted().network;
-        let address = self.peers.book().locate(self.peer, &self.address);
+        let network = self.elector.seams.unencrypted().network;
+        let address = self.elector.transport.book().locate(self.peer, &self.address);
         let connected = timeout(CONNECT_TIMEOUT, network.connect(&address)).await;
         connected.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))
     }
@@ -117,7 +116,7 @@ impl Watcher {
 
     /// Connects again after a break, and begins an election if that proves the leader dead.
     async fn reconnect(&self) -> Option<BoxStream> {
-        let stored = self.peers.store().vote();
+        let stored = self.elector.monitor.store().vote();
         let Some(vote) = stored.filter(|vote| vote.committed && vote.leader_id.voted_for == self.peer) else {
             return self.connect().await.ok();
         };
@@ -127,11 +126,11 @@ impl Watcher {
             Either::Right((answers, connect)) => (connect.await, Either::Right(std::future::ready(answers))),
         };
         if connected.as_ref().is_err_and(proves_death) {
-            let (node_id, term) = (self.peers.node_id(), vote.leader_id.term);
-            self.peers.store().counters().count(Event::LeadersFoundDead);
+            let (node_id, term) = (self.elector.transport.node_id(), vote.leader_id.term);
+            self.elector.monitor.store().counters().count(Event::LeadersFoundDead);
             tracing::info!(node_id, leader = self.peer, term, "the leader is dead");
-            self.peers.contact().found_dead(vote);
-            self.peers.endings().record(term, endings::DEAD);
+            self.elector.monitor.contact().found_dead(vote);
+            self.elector.monitor.endings().record(term, endings::DEAD);
             self.elector.elect(stored, answers.await, true).await;
         }
         connected.ok()

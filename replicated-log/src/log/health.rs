@@ -9,9 +9,7 @@ use seams::Peek;
 use super::ReplicatedLog;
 use crate::NodeId;
 use crate::integrity::Integrity;
-use crate::liveness::handover;
 use crate::liveness::report::Report;
-use crate::network::Peers;
 use crate::status::Status;
 use crate::types::history::History;
 use crate::types::state_machine::StateMachine;
@@ -52,33 +50,25 @@ impl Health {
     }
 }
 
-/// After a restart the status names the leader of the stored vote for a moment, without having heard from it.
-pub(crate) fn heard_leader(peers: &Peers, status: &Status) -> Option<NodeId> {
-    status
-        .leader
-        .filter(|_| status.is_leader() || peers.contact().silence().is_some())
-}
-
 impl<S: StateMachine> ReplicatedLog<S> {
     /// How this replica sees its disk and the other members.
     pub fn health(&self) -> Health {
-        let (peers, status) = (&self.0.peers, self.0.status.peek());
-        let report = Report::own(peers, &status);
+        let (base, status) = (&self.0.base, self.0.base.status.peek());
         Health::new(
-            report,
-            peers.links().unreachable(),
-            heard_leader(peers, &status),
-            peers.integrity(),
+            base.monitor.report(&status),
+            base.monitor.links().unreachable(),
+            base.monitor.heard_leader(&status),
+            base.guard.integrity(base.seams.clock.now_micros()),
         )
     }
 
     /// The same of this replica and of all members that answer within `timeout`. Releases up to 0.2.0 measure nothing and are left
     /// out.
     pub async fn health_of_members(&self, timeout: Duration) -> BTreeMap<NodeId, Health> {
-        let (peers, status) = (&self.0.peers, self.0.status.peek().clone());
+        let (transport, status) = (&self.0.base.transport, self.0.base.status.peek().clone());
         let others = status.members().filter(|(member, _)| *member != status.node_id);
         let questions = others.map(|(member, address)| async move {
-            let reply = peers.identify_member(member, address, timeout).await.ok()?;
+            let reply = transport.identify_member(member, address, timeout).await.ok()?;
             Some((
                 member,
                 Health::new(
@@ -96,38 +86,38 @@ impl<S: StateMachine> ReplicatedLog<S> {
     /// One round trip and one sync of the slowest reachable member, as measured lately. A write takes about one of these steps and a
     /// change of leader about four, so timeouts that wait for them should grow with it.
     pub fn step_time(&self) -> Duration {
-        self.0.peers.step_time()
+        self.0.base.monitor.step_time()
     }
 
     /// One round trip and one sync of the fastest other member. To replace this leader, the others wait for the election timeout and
     /// at least two such round trips, and then sync a vote and an entry.
     pub fn shortest_step_time(&self) -> Duration {
-        self.0.peers.links().shortest_step_time()
+        self.0.base.monitor.links().shortest_step_time()
     }
 
     /// Shares what the application has observed with the other members. While `is_unfit`, elections and transfers prefer
     /// another voter.
     pub fn set_evidence(&self, evidence: String, is_unfit: bool) {
-        self.0.peers.standing().set(evidence, is_unfit);
+        self.0.base.monitor.standing().set(evidence, is_unfit);
     }
 
     /// What the other voters have shared, of those that respond.
     pub fn evidence(&self) -> BTreeMap<NodeId, String> {
-        let mut evidence = self.0.peers.links().evidence();
-        evidence.retain(|member, _| self.0.status.peek().voters.contains_key(member));
+        let mut evidence = self.0.base.monitor.links().evidence();
+        evidence.retain(|member, _| self.0.base.status.peek().voters.contains_key(member));
         evidence
     }
 
     /// The same of all other members, including learners.
     pub fn evidence_of_members(&self) -> BTreeMap<NodeId, String> {
-        self.0.peers.links().evidence()
+        self.0.base.monitor.links().evidence()
     }
 
     /// Ends this leadership in favour of the candidate that would commit fastest, and records the reason. Returns false if this
     /// replica does not lead, or no candidate can. This bypasses the autopilot; prefer [`ReplicatedLog::set_defects`].
     pub async fn hand_over_to(&self, candidates: &[NodeId], reason: &str) -> bool {
-        let (peers, status) = (&self.0.peers, self.0.status.peek().clone());
-        let Some(successor) = crate::autopilot::fastest_of(candidates, peers, &status).filter(|_| status.is_leader())
+        let (monitor, status) = (&self.0.base.monitor, self.0.base.status.peek().clone());
+        let Some(successor) = crate::autopilot::fastest_of(candidates, monitor, &status).filter(|_| status.is_leader())
         else {
             return false;
         };
@@ -139,17 +129,17 @@ impl<S: StateMachine> ReplicatedLog<S> {
             reason,
             "transferring leadership to a healthier member"
         );
-        handover::transfer(&self.0.raft, &self.0.pause, peers, &status, successor, reason).await;
+        self.0.subjects.handover.force(&status, successor, reason).await;
         true
     }
 
     /// Of the last applied entries, for a comparison with other members.
     pub fn history(&self) -> History {
-        self.0.peers.guard().hashes().history().latest(HISTORY_SPANS)
+        self.0.base.published.hashes.history().latest(HISTORY_SPANS)
     }
 
     /// Why the latest leaderships ended, by term, as far as a member has seen it.
     pub fn leadership_endings(&self) -> BTreeMap<u64, String> {
-        self.0.peers.endings().watch().peek().clone()
+        self.0.base.monitor.endings().watch().peek().clone()
     }
 }

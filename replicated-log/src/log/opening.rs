@@ -8,22 +8,22 @@ use std::time::Duration;
 use openraft::errors::{Fatal, RaftError};
 use seams::Seams;
 
-use crate::autopilot::controls::ControlStore;
 use crate::config::ReplicaConfig;
+use crate::controls::ControlStore;
 use crate::error::StartError;
 use crate::integrity::quarantine::Quarantine;
-use crate::membership::restore::{self, Origin};
+use crate::membership::restore;
 use crate::membership::start::decision::{Decision, Situation, Stored};
-use crate::network::proto::Controls;
 use crate::raft::state_machine::APPLY_PANICKED;
-use crate::repair::Repair;
 use crate::repair::recovery::{self, Damage};
+use crate::status::repair::Repair;
 use crate::storage::directory::{Directory, LOG, SNAPSHOTS};
 use crate::storage::log_store::memory::ModelTrees;
 use crate::storage::log_store::{LogDisk, LogStore, NodeRecord, OpenError, Recovered, sled};
 use crate::storage::snapshot::{SnapshotStore, check_snapshot};
 use crate::storage::staging::{self, PastRepairs};
 use crate::storage::{log_store, snapshot};
+use crate::transport::proto::Controls;
 use crate::types::erased::ViewFormat;
 use crate::types::type_config::TypeConfig;
 
@@ -38,7 +38,8 @@ pub(super) struct Opened {
     pub(crate) store: LogStore,
     pub(super) snapshots: Arc<SnapshotStore>,
     pub(super) repairs: PastRepairs,
-    pub(super) origin: Origin,
+    /// It has the marker of a restored cluster.
+    pub(super) is_restore: bool,
 }
 
 /// Opens the data directory, after repairing it if that is needed and allowed.
@@ -111,14 +112,14 @@ fn open_directory(data: &Directory, node: &NodeRecord, format: ViewFormat) -> Re
                 "it belongs to a restored cluster, but has no log".into(),
             ));
         }
-        let origin = Origin::new(marked.is_some() && marked == recovered.cluster.as_ref().map(|it| it.id));
+        let is_restore = marked.is_some() && marked == recovered.cluster.as_ref().map(|it| it.id);
         let snapshots = SnapshotStore::open(data.child(SNAPSHOTS))?;
         check_snapshot(recovered, snapshots.current().and_then(|(meta, _)| meta.last_log_id))?;
         snapshots.load(format)?;
         staging::discard(data)?;
-        Ok((Arc::new(snapshots), PastRepairs::read(data)?, origin))
+        Ok((Arc::new(snapshots), PastRepairs::read(data)?, is_restore))
     };
-    let ((snapshots, repairs, origin), store) = if data.mount().is_some() {
+    let ((snapshots, repairs, is_restore), store) = if data.mount().is_some() {
         let (disk, recovered) = LogDisk::<ModelTrees>::open(&log, node)?;
         (check(&recovered)?, LogStore::in_task(recovered, disk))
     } else {
@@ -130,7 +131,7 @@ fn open_directory(data: &Directory, node: &NodeRecord, format: ViewFormat) -> Re
         store,
         snapshots,
         repairs,
-        origin,
+        is_restore,
     })
 }
 

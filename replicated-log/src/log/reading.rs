@@ -1,4 +1,4 @@
-//! Linearizable reads, at any replica. How the leader finds out how far they must have applied is said in `read_index`.
+//! Linearizable reads, at any replica. How the leader finds out how far they must have applied is said in `reads`.
 //! There are no lease reads: the fast takeover ignores leases, so a lease would prove nothing.
 
 use std::time::Duration;
@@ -23,7 +23,7 @@ impl<S: StateMachine> ReplicatedLog<S> {
         if is_planted(Bug::StaleRead) {
             return Ok(self.status().peek().applied.unwrap_or_default());
         }
-        let limit = self.0.config.read_timeout;
+        let limit = self.0.base.config.read_timeout;
         let unavailable = |what: &str| ReadError::Unavailable {
             reason: format!("{what} within {limit:.1?}"),
         };
@@ -37,9 +37,9 @@ impl<S: StateMachine> ReplicatedLog<S> {
     }
 
     async fn wait_for_read_index(&self) -> Result<LogPosition, ReadError> {
-        let read_index = match self.0.read_index.get().await {
-            Err(ReadError::NotLeader { leader: Some(leader) }) if leader != self.0.config.node_id => {
-                self.0.peers.read_index(leader, self.0.config.read_timeout).await?
+        let read_index = match self.0.subjects.read_index.get().await {
+            Err(ReadError::NotLeader { leader: Some(leader) }) if leader != self.0.base.config.node_id => {
+                crate::reads::calls::ask_leader(&self.0.base.transport, leader, self.0.base.config.read_timeout).await?
             }
             other => other?,
         };

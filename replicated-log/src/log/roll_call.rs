@@ -30,15 +30,15 @@ pub struct Presence {
 impl<S: StateMachine> ReplicatedLog<S> {
     /// Asks all members at once; returns this replica and those that answer within `timeout`.
     pub async fn roll_call(&self, timeout: Duration) -> BTreeMap<NodeId, Presence> {
-        let (peers, config) = (&self.0.peers, &self.0.config);
-        let status = self.0.status.peek().clone();
+        let (transport, config) = (&self.0.base.transport, &self.0.base.config);
+        let status = self.0.base.status.peek().clone();
         let mut asked = Vec::new();
         for (node_id, address) in status.members() {
             // The leader need not wait for those that do not answer its heartbeats.
             if node_id == status.node_id || status.silent.contains(&node_id) {
                 continue;
             }
-            asked.push(peers.identify_member(node_id, address, timeout));
+            asked.push(transport.identify_member(node_id, address, timeout));
         }
         let own = Presence {
             client_address: config.client_address.clone(),

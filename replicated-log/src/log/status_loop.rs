@@ -2,7 +2,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::Future;
-use std::sync::Arc;
 use std::time::Duration;
 
 use openraft::ServerState;
@@ -11,13 +10,12 @@ use openraft::metrics::RaftMetrics;
 use seams::{Peek, PeekAndUpdate};
 use tokio::sync::watch;
 use tokio::time::Instant;
-use tokio_util::sync::CancellationToken;
 
-use super::Raft;
+use super::parts::Base;
 use crate::NodeId;
-use crate::config::ReplicaConfig;
+use crate::liveness::monitor::Monitor;
 use crate::membership::changes::silent_for;
-use crate::network::Peers;
+use crate::raft::Raft;
 use crate::status::counters::Event;
 use crate::status::notices::Matter;
 use crate::status::{Role, Status, StoredVote};
@@ -40,26 +38,22 @@ fn withdraw(status: &mut Status) {
     status.leader = status.leader.filter(|leader| *leader != status.node_id);
 }
 
-/// The status, and the loop that keeps it up to date until the core stops. When the replica is broken it cancels
-/// `stop`.
-pub(super) fn status_loop(
-    config: &ReplicaConfig,
-    raft: Raft,
-    store: LogStore,
-    peers: &Peers,
-    stop: CancellationToken,
-) -> (Arc<watch::Sender<Status>>, impl Future<Output = ()> + use<>) {
+/// Publishes the first status, and returns the loop that keeps it up to date until the core stops. That stops a broken replica.
+pub(super) fn status_loop(base: &Base, raft: &Raft) -> impl Future<Output = ()> + use<> {
+    let (store, monitor, notices) = (base.store.clone(), base.monitor.clone(), base.notices.clone());
+    let (sender, stop) = (base.status_sender.clone(), base.stop.clone());
+    let (node_id, interval) = (base.config.node_id, base.config.timers.election_max);
     let mut metrics = raft.metrics();
     let mut health = store.health();
     let mut cluster = store.watch_cluster();
-    let mut quarantine = peers.guard().watch_quarantine();
+    let mut quarantine = base.guard.quarantine().watch();
     let first = status_of(&metrics.borrow_watched(), &store, &health.peek());
-    let sender = Arc::new(watch::channel(first).0);
-    let published = Arc::clone(&sender);
-    let node_id = config.node_id;
-    let peers = peers.clone();
-    let interval = config.timers.election_max;
-    let work = async move {
+    // The first status is no change for those who will watch it.
+    sender.send_if_modified(|status| {
+        *status = first;
+        false
+    });
+    async move {
         let mut leads_since = None;
         let (mut told_at, mut is_untold) = (Instant::now(), false);
         let mut look = std::pin::pin!(tokio::time::sleep(interval));
@@ -101,12 +95,10 @@ pub(super) fn status_loop(
             let led_for = status
                 .is_leader()
                 .then(|| leads_since.get_or_insert_with(Instant::now).elapsed());
-            add_liveness(&mut status, &metrics.borrow_watched(), &peers, led_for);
-            status.notices = peers.notices().texts();
+            add_liveness(&mut status, &metrics.borrow_watched(), &monitor, led_for);
+            status.notices = notices.texts();
             // It may have learned that from the others, without receiving the entry.
-            status
-                .removed
-                .extend(peers.notices().has(Matter::Removed).then_some(node_id));
+            status.removed.extend(notices.has(Matter::Removed).then_some(node_id));
             steady = (status.silent.is_empty() && status.leader.is_some()).then_some(course);
             sender.send_if_modified(|published| {
                 report(node_id, published, &status);
@@ -124,7 +116,7 @@ pub(super) fn status_loop(
             let due = if is_untold {
                 told_at + PROGRESS_PAUSE
             } else {
-                peers.contact().next_tick(interval)
+                monitor.ticks().next(interval)
             };
             if due != look.deadline() {
                 look.as_mut().reset(due);
@@ -136,13 +128,12 @@ pub(super) fn status_loop(
             }
         }
         stopped(&sender);
-    };
-    (published, work)
+    }
 }
 
 /// Corrects openraft's view by what is heard of the other members.
-fn add_liveness(status: &mut Status, metrics: &RaftMetrics<TypeConfig>, peers: &Peers, led_for: Option<Duration>) {
-    let (contact, links) = (peers.contact(), peers.links());
+fn add_liveness(status: &mut Status, metrics: &RaftMetrics<TypeConfig>, monitor: &Monitor, led_for: Option<Duration>) {
+    let (contact, links) = (monitor.contact(), monitor.links());
     links.set_voters(metrics.membership_config.membership().get_joint_config());
     let Some(led_for) = led_for else {
         // openraft itself goes on naming it.
@@ -156,7 +147,7 @@ fn add_liveness(status: &mut Status, metrics: &RaftMetrics<TypeConfig>, peers: &
         (status.role, status.leader) = (Role::Follower, None);
         return;
     }
-    let limit = contact.limit() + 4 * peers.step_time();
+    let limit = contact.limit() + 4 * monitor.step_time();
     // A leader that has just won has heard of nobody.
     if led_for > limit {
         // Probes are more frequent than heartbeats, but a member with a hung disk still responds to them.

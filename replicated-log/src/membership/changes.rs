@@ -12,15 +12,12 @@ use openraft::{ChangeMembers, Instant as _, Precondition};
 use tokio::time::Instant;
 
 use super::start::LAG_MAX;
+use super::voters::check_change;
 use crate::NodeId;
-use crate::autopilot::check_change;
 use crate::error::MembershipError;
-use crate::liveness::{endings, handover};
-use crate::log::Raft;
-use crate::network::Peers;
-use crate::proposals::batcher::Pause;
-use crate::status::Status;
-use crate::status::counters::Event;
+use crate::liveness::links::Links;
+use crate::raft::Raft;
+use crate::replication::head_start::HeadStart;
 use crate::types::Incarnation;
 use crate::types::removed::{self, Annotations, REMOVED, members, removed_ids};
 use crate::types::type_config::{Membership, Node, StoredMembership, TypeConfig};
@@ -82,149 +79,142 @@ pub(crate) async fn set_incarnation(
     .await
 }
 
-pub(crate) async fn promote(raft: &Raft, peers: &Peers, node_id: NodeId) -> Result<(), MembershipError> {
-    promote_in_place_of(raft, peers, node_id, None).await
+/// Makes the changes that depend on which members work. Cheap to clone.
+#[derive(Clone)]
+pub(crate) struct Changes {
+    pub(crate) raft: Raft,
+    pub(crate) links: Arc<Links>,
+    /// Its answers are no signs of life.
+    pub(crate) head_start: Arc<HeadStart>,
 }
 
-/// The voter becomes a spare.
-pub(crate) async fn swap(raft: &Raft, peers: &Peers, voter: NodeId, spare: NodeId) -> Result<(), MembershipError> {
-    promote_in_place_of(raft, peers, spare, Some(voter)).await
-}
+impl Changes {
+    pub(crate) async fn promote(&self, node_id: NodeId) -> Result<(), MembershipError> {
+        self.promote_in_place_of(node_id, None).await
+    }
 
-async fn promote_in_place_of(
-    raft: &Raft,
-    peers: &Peers,
-    node_id: NodeId,
-    replaced: Option<NodeId>,
-) -> Result<(), MembershipError> {
-    let voters = |now: &Membership| {
-        now.voter_ids()
-            .filter(|id| Some(*id) != replaced)
-            .chain([node_id])
-            .collect()
-    };
-    let is_learner =
-        |now: &Membership| now.get_node(&node_id).is_some() && now.voter_ids().all(|voter| voter != node_id);
-    let works = |now: &Membership, since| {
-        if !is_learner(now) {
+    /// The voter becomes a spare.
+    pub(crate) async fn swap(&self, voter: NodeId, spare: NodeId) -> Result<(), MembershipError> {
+        self.promote_in_place_of(spare, Some(voter)).await
+    }
+
+    async fn promote_in_place_of(&self, node_id: NodeId, replaced: Option<NodeId>) -> Result<(), MembershipError> {
+        let voters = |now: &Membership| {
+            now.voter_ids()
+                .filter(|id| Some(*id) != replaced)
+                .chain([node_id])
+                .collect()
+        };
+        let is_learner =
+            |now: &Membership| now.get_node(&node_id).is_some() && now.voter_ids().all(|voter| voter != node_id);
+        let works = |now: &Membership, since| {
+            if !is_learner(now) {
+                return Ok(());
+            }
+            self.approve(now, &voters(now), since)?;
+            self.can_vote(node_id)
+        };
+        let plan = |now: &Membership| {
+            if replaced.is_some_and(|replaced| !is_learner(now) || now.voter_ids().all(|voter| voter != replaced)) {
+                let reason = "the voters have changed meanwhile".into();
+                return Err(MembershipError::Rejected { reason });
+            }
+            let mut changes = vec![ChangeMembers::ReplaceAllVoters(voters(now))];
+            let mut annotations = Annotations::of(now);
+            annotations.spares.remove(&node_id);
+            annotations.spares.extend(replaced);
+            changes.extend((annotations != Annotations::of(now)).then(|| annotations.to_change()));
+            Ok(Some(ChangeMembers::Batch(changes)))
+        };
+        change_if(&self.raft, works, plan).await
+    }
+
+    /// Makes a voter a spare, if release 0.5.0 has promoted a spare and marked a voter for its demotion.
+    pub(crate) async fn demote(&self, node_id: NodeId) -> Result<(), MembershipError> {
+        let works =
+            |now: &Membership, since| self.approve(now, &now.voter_ids().filter(|id| *id != node_id).collect(), since);
+        let plan = |now: &Membership| {
+            let mut annotations = Annotations::of(now);
+            let is_pending = now.voter_ids().any(|voter| annotations.spares.remove(&voter));
+            annotations.spares.insert(node_id);
+            let changes = vec![
+                ChangeMembers::RemoveVoters(BTreeSet::from([node_id])),
+                annotations.to_change(),
+            ];
+            Ok(is_pending.then_some(ChangeMembers::Batch(changes)))
+        };
+        change_if(&self.raft, works, plan).await
+    }
+
+    /// Rejects a learner that would hold up commits.
+    pub(crate) fn can_vote(&self, node_id: NodeId) -> Result<(), MembershipError> {
+        let metrics = self.raft.metrics().borrow_watched().clone();
+        // Without progress this replica does not lead, which the change will say.
+        let Some(progress) = metrics.replication else {
             return Ok(());
-        }
-        approve(raft, peers, now, &voters(now), since)?;
-        can_vote(raft, peers, node_id)
-    };
-    let plan = |now: &Membership| {
-        if replaced.is_some_and(|replaced| !is_learner(now) || now.voter_ids().all(|voter| voter != replaced)) {
-            let reason = "the voters have changed meanwhile".into();
+        };
+        let matched = progress.get(&node_id).copied().flatten();
+        if matched.map(|id| id.index + LAG_MAX) < metrics.last_log_index || self.links.is_stalled(node_id) {
+            let reason = format!("node {node_id} has not caught up with the log");
             return Err(MembershipError::Rejected { reason });
         }
-        let mut changes = vec![ChangeMembers::ReplaceAllVoters(voters(now))];
-        let mut annotations = Annotations::of(now);
-        annotations.spares.remove(&node_id);
-        annotations.spares.extend(replaced);
-        changes.extend((annotations != Annotations::of(now)).then(|| annotations.to_change()));
-        Ok(Some(ChangeMembers::Batch(changes)))
-    };
-    change_if(raft, works, plan).await
-}
-
-/// Makes a voter a spare, if release 0.5.0 has promoted a spare and marked a voter for its demotion.
-pub(crate) async fn demote(raft: &Raft, peers: &Peers, node_id: NodeId) -> Result<(), MembershipError> {
-    let works = |now: &Membership, since| {
-        approve(
-            raft,
-            peers,
-            now,
-            &now.voter_ids().filter(|id| *id != node_id).collect(),
-            since,
-        )
-    };
-    let plan = |now: &Membership| {
-        let mut annotations = Annotations::of(now);
-        let is_pending = now.voter_ids().any(|voter| annotations.spares.remove(&voter));
-        annotations.spares.insert(node_id);
-        let changes = vec![
-            ChangeMembers::RemoveVoters(BTreeSet::from([node_id])),
-            annotations.to_change(),
-        ];
-        Ok(is_pending.then_some(ChangeMembers::Batch(changes)))
-    };
-    change_if(raft, works, plan).await
-}
-
-/// Rejects a learner that would hold up commits.
-pub(crate) fn can_vote(raft: &Raft, peers: &Peers, node_id: NodeId) -> Result<(), MembershipError> {
-    let metrics = raft.metrics().borrow_watched().clone();
-    // Without progress this replica does not lead, which the change will say.
-    let Some(progress) = metrics.replication else {
-        return Ok(());
-    };
-    let matched = progress.get(&node_id).copied().flatten();
-    if matched.map(|id| id.index + LAG_MAX) < metrics.last_log_index || peers.links().is_stalled(node_id) {
-        let reason = format!("node {node_id} has not caught up with the log");
-        return Err(MembershipError::Rejected { reason });
+        Ok(())
     }
-    Ok(())
-}
 
-pub(crate) async fn remove(raft: &Raft, peers: &Peers, node_id: NodeId) -> Result<(), MembershipError> {
-    let mut tries = Tries::begin();
-    loop {
-        let now = current(raft).await?;
-        let mut voters: BTreeSet<NodeId> = now.membership().voter_ids().collect();
-        let changes = if voters.remove(&node_id) {
-            if let Err(error) = approve(raft, peers, now.membership(), &voters, tries.start) {
-                tries.again_or(raft, error).await?;
-                continue;
+    pub(crate) async fn remove(&self, node_id: NodeId) -> Result<(), MembershipError> {
+        let mut tries = Tries::begin();
+        loop {
+            let now = current(&self.raft).await?;
+            let mut voters: BTreeSet<NodeId> = now.membership().voter_ids().collect();
+            let changes = if voters.remove(&node_id) {
+                if let Err(error) = self.approve(now.membership(), &voters, tries.start) {
+                    tries.again_or(&self.raft, error).await?;
+                    continue;
+                }
+
+                ChangeMembers::RemoveVoters(BTreeSet::from([node_id]))
+            } else if members(now.membership()).any(|(member, _)| member == node_id) {
+                ChangeMembers::RemoveNodes(BTreeSet::from([node_id]))
+            } else if tries.count > 0 {
+                // Another change took the second step of this removal, or somebody else has removed it meanwhile.
+                return Ok(());
+            } else {
+                return Err(MembershipError::Rejected {
+                    reason: format!("node {node_id} is not a member"),
+                });
+            };
+            let changes = ChangeMembers::Batch(vec![changes, removed::remember(now.membership(), node_id)]);
+            match change_from(&self.raft, &now, changes, Leaver::Removed).await {
+                Err(error @ MembershipError::Unavailable { .. }) => tries.again_or(&self.raft, error).await?,
+                done => return done,
             }
-
-            ChangeMembers::RemoveVoters(BTreeSet::from([node_id]))
-        } else if members(now.membership()).any(|(member, _)| member == node_id) {
-            ChangeMembers::RemoveNodes(BTreeSet::from([node_id]))
-        } else if tries.count > 0 {
-            // Another change took the second step of this removal, or somebody else has removed it meanwhile.
-            return Ok(());
-        } else {
-            return Err(MembershipError::Rejected {
-                reason: format!("node {node_id} is not a member"),
-            });
-        };
-        let changes = ChangeMembers::Batch(vec![changes, removed::remember(now.membership(), node_id)]);
-        match change_from(raft, &now, changes, Leaver::Removed).await {
-            Err(error @ MembershipError::Unavailable { .. }) => tries.again_or(raft, error).await?,
-            done => return done,
         }
     }
-}
 
-/// Asks the planner whether these may become the voters. Only replies to requests since then count: a voter may have died after
-/// an earlier one.
-fn approve(
-    raft: &Raft,
-    peers: &Peers,
-    now: &Membership,
-    voters: &BTreeSet<NodeId>,
-    since: Instant,
-) -> Result<(), MembershipError> {
-    let failed = unresponsive(raft, peers, voters, since);
-    check_change(&now.voter_ids().collect(), voters, &failed).map_err(|reason| MembershipError::Rejected { reason })
-}
+    /// Checks whether these may become the voters. Only replies to requests since then count: a voter may have died after
+    /// an earlier one.
+    fn approve(&self, now: &Membership, voters: &BTreeSet<NodeId>, since: Instant) -> Result<(), MembershipError> {
+        let failed = self.unresponsive(voters, since);
+        check_change(&now.voter_ids().collect(), voters, &failed).map_err(|reason| MembershipError::Rejected { reason })
+    }
 
-/// The members that have not answered since then, or that cannot write.
-fn unresponsive(raft: &Raft, peers: &Peers, members: &BTreeSet<NodeId>, since: Instant) -> BTreeSet<NodeId> {
-    // Read first, so that it holds no answer of the head start that `since` does not exclude.
-    let answers = raft.metrics().borrow_watched().heartbeat.clone();
-    let since = peers.head_start().last_answer().map_or(since, |last| last.max(since));
-    let is_silent = |voter: &NodeId| {
-        let asked = answers.as_ref().map(|answers| answers.get(voter).copied().flatten());
-        // Without answers this replica does not lead, which the change will say.
-        voter != raft.node_id()
-            && asked.is_some_and(|asked| asked.is_none_or(|asked| since.elapsed() <= asked.elapsed()))
-    };
-    members
-        .iter()
-        .copied()
-        .filter(|member| is_silent(member) || peers.links().is_stalled(*member))
-        .collect()
+    /// The members that have not answered since then, or that cannot write.
+    fn unresponsive(&self, members: &BTreeSet<NodeId>, since: Instant) -> BTreeSet<NodeId> {
+        // Read first, so that it holds no answer of the head start that `since` does not exclude.
+        let answers = self.raft.metrics().borrow_watched().heartbeat.clone();
+        let since = self.head_start.last_answer().map_or(since, |last| last.max(since));
+        let is_silent = |voter: &NodeId| {
+            let asked = answers.as_ref().map(|answers| answers.get(voter).copied().flatten());
+            // Without answers this replica does not lead, which the change will say.
+            voter != self.raft.node_id()
+                && asked.is_some_and(|asked| asked.is_none_or(|asked| since.elapsed() <= asked.elapsed()))
+        };
+        members
+            .iter()
+            .copied()
+            .filter(|member| is_silent(member) || self.links.is_stalled(*member))
+            .collect()
+    }
 }
 
 /// Those that have answered nothing that this leader has asked in so long; nobody if it does not lead.
@@ -342,13 +332,13 @@ async fn step_from(
 
 /// The tries of one change. A leader that has just won is not ready for a moment and has heard of nobody, and one change waits for
 /// another: nothing was appended then, so asking again is safe.
-struct Tries {
-    start: Instant,
+pub(crate) struct Tries {
+    pub(crate) start: Instant,
     count: u32,
 }
 
 impl Tries {
-    fn begin() -> Tries {
+    pub(crate) fn begin() -> Tries {
         Tries {
             start: Instant::now(),
             count: 0,
@@ -356,7 +346,7 @@ impl Tries {
     }
 
     /// Waits until the next try is due; `error` if there is none.
-    async fn again_or(&mut self, raft: &Raft, error: MembershipError) -> Result<(), MembershipError> {
+    pub(crate) async fn again_or(&mut self, raft: &Raft, error: MembershipError) -> Result<(), MembershipError> {
         if self.start.elapsed() > READY_PATIENCE {
             return Err(error);
         }
@@ -401,90 +391,6 @@ fn membership_forward(forward: ForwardToLeader<TypeConfig>) -> MembershipError {
     MembershipError::NotLeader {
         leader: forward.leader_id,
     }
-}
-
-fn successor(status: &Status, peers: &Peers, to: Option<NodeId>) -> Result<NodeId, MembershipError> {
-    if !status.is_leader() {
-        return Err(MembershipError::NotLeader { leader: status.leader });
-    }
-    to.or_else(|| most_up_to_date(status, peers))
-        .ok_or_else(|| MembershipError::Rejected {
-            reason: "there is no other voter".into(),
-        })
-}
-
-/// The successor for an operator's transfer, once it has shown that it could win. A leader accepts no write from the start of a
-/// transfer, so one that fails costs an election. A leader that has to go anyway does not wait for this.
-pub(crate) async fn await_successor(raft: &Raft, peers: &Peers, to: Option<NodeId>) -> Result<NodeId, MembershipError> {
-    let mut tries = Tries::begin();
-    loop {
-        let status = peers.status();
-        let to = successor(&status, peers, to)?;
-        // The transfer rejects a member that does not vote.
-        if to == status.node_id
-            || !status.voters.contains_key(&to)
-            || planted::OperationBug::BlindTransfer.is_injected()
-        {
-            return Ok(to);
-        }
-        match can_take_over(raft, peers, to, tries.start) {
-            Ok(()) => return Ok(to),
-            Err(error) => tries.again_or(raft, error).await?,
-        }
-    }
-}
-
-fn can_take_over(raft: &Raft, peers: &Peers, node_id: NodeId, since: Instant) -> Result<(), MembershipError> {
-    let has_replied = peers.links().silence(node_id) < since.elapsed();
-    let obstacle = match peers.links().reports().remove(&node_id).filter(|_| has_replied) {
-        None => "does not respond",
-        Some(Some(report)) if report.disk.is_stalled() => "has a full or hung disk",
-        Some(Some(report)) if !report.can_lead => "does not reach a majority of the voters, or is not ready to lead",
-        Some(_) => return can_vote(raft, peers, node_id),
-    };
-    let reason = format!("node {node_id} {obstacle}");
-    Err(MembershipError::Rejected { reason })
-}
-
-pub(crate) async fn transfer_leadership(
-    raft: &Raft,
-    pause: &Pause,
-    peers: &Peers,
-    status: &Status,
-    to: Option<NodeId>,
-) -> Result<(), MembershipError> {
-    let to = successor(status, peers, to)?;
-    if !current(raft).await?.membership().voter_ids().any(|voter| voter == to) {
-        return Err(MembershipError::Rejected {
-            reason: format!("node {to} is not a voter"),
-        });
-    }
-    // From here on the core takes no entry: what is queued is refused once the pause ends.
-    let _paused = pause.between_entries(peers.step_time()).await;
-    peers.store().counters().count(Event::TransfersAsked);
-    let asked = raft.trigger().transfer_leader(to).await;
-    asked.map_err(|fatal| MembershipError::Fatal {
-        reason: fatal.to_string(),
-    })?;
-    peers.endings().record(status.term, endings::TRANSFERRED);
-    handover::resign(peers, status.term);
-    Ok(())
-}
-
-/// The other voter whose log reaches furthest, of those that answer and are fit if there are any; the lowest id among equals.
-fn most_up_to_date(status: &Status, peers: &Peers) -> Option<NodeId> {
-    let (reachable, reports) = (peers.links().round_trips(), peers.links().reports());
-    let is_unfit = |id: &NodeId| reports.get(id).and_then(Option::as_ref).is_some_and(|it| it.is_unfit);
-    let others = status.voters.keys().filter(|id| **id != status.node_id);
-    others.copied().max_by_key(|id| {
-        let matched = status.matched.get(id).copied().flatten();
-        (
-            reachable.contains_key(id),
-            !is_unfit(id),
-            matched,
-            std::cmp::Reverse(*id),
-        )
-    })
 }
 
 #[cfg(test)]

@@ -10,38 +10,26 @@ use seams::Peek;
 use tokio::sync::watch;
 
 use crate::config::ReplicaConfig;
-use crate::network::proto;
 use crate::status::Status;
 use crate::storage::directory::Directory;
 use crate::storage::log_store::ClusterId;
+use crate::transport::proto;
 use crate::types::state_machine::Restore;
 
 const MARKER_PREFIX: &str = "restored.";
 const RETRY_PAUSE: Duration = Duration::from_secs(10);
 
 /// Whether this replica's cluster is a restore. Clones share their state.
-#[derive(Clone, Default)]
+#[derive(Clone)]
 pub(crate) struct Origin {
     /// At the start, before the log is replayed.
     is_marked: bool,
-    applied: watch::Sender<Option<Restore>>,
+    applied: watch::Receiver<Option<Restore>>,
 }
 
 impl Origin {
-    pub(crate) fn new(is_marked: bool) -> Origin {
-        Origin {
-            is_marked,
-            ..Origin::default()
-        }
-    }
-
-    /// Called after entries are applied.
-    pub(crate) fn observe(&self, restore: impl FnOnce() -> Option<Restore>) {
-        if self.applied.peek().is_none()
-            && let Some(restore) = restore()
-        {
-            self.applied.send_replace(Some(restore));
-        }
+    pub(crate) fn new(is_marked: bool, applied: watch::Receiver<Option<Restore>>) -> Origin {
+        Origin { is_marked, applied }
     }
 
     pub(crate) fn is_restore(&self) -> bool {
@@ -58,8 +46,8 @@ impl Origin {
     }
 
     /// Writes the marker once the state is known to be a restore.
-    pub(crate) async fn persist(self, data: Directory, mut status: watch::Receiver<Status>) -> Option<()> {
-        let Restore { id, replaced } = self.applied.subscribe().wait_for(Option::is_some).await.ok()?.clone()?;
+    pub(crate) async fn persist(mut self, data: Directory, mut status: watch::Receiver<Status>) -> Option<()> {
+        let Restore { id, replaced } = self.applied.wait_for(Option::is_some).await.ok()?.clone()?;
         let cluster_id = status
             .wait_for(|it| it.cluster_id.is_some())
             .await

@@ -1,29 +1,38 @@
 //! How a replica comes to know its cluster.
 //!
 //! This module collects the facts and carries out the `decision`: it may `bootstrap` a cluster, begin `joining` one, or end the
-//! run for a repair. The decision is repeated until another member confirms the cluster, because `callers` may come late.
+//! run for a repair. The decision is repeated until another member confirms the cluster, because callers may come late.
 
-mod bootstrap;
-pub(crate) mod callers;
+pub(crate) mod bootstrap;
 pub(crate) mod decision;
 mod joining;
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
 use planted::{Bug, is_planted};
-use seams::Peek;
+use seams::{Peek, Seams};
+use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 
 use self::decision::{Decision, Obstacle, Responses, Situation, Stored, join_error};
 pub(crate) use self::joining::LAG_MAX;
+use super::restore::Origin;
+use super::versions::Versions;
+use crate::config::ReplicaConfig;
 use crate::error::StartError;
-use crate::integrity::quarantine::Quarantine;
-use crate::network::server::Context;
-use crate::status::notices::Matter;
-use crate::storage::log_store::{ClusterId, ClusterRecord};
+use crate::integrity::quarantine::{Quarantine, QuarantineSwitch};
+use crate::raft::Raft;
+use crate::raft::view::CoreView;
+use crate::status::Status;
+use crate::transport::Transport;
+use crate::transport::callers::Callers;
+
+use crate::status::notices::{Matter, Notices};
+use crate::storage::log_store::{ClusterId, ClusterRecord, LogStore};
 
 /// Time for a response.
 const ASK_TIMEOUT: Duration = Duration::from_secs(2);
@@ -42,13 +51,31 @@ const LISTEN_TIME: Duration = Duration::from_millis(300);
 /// The same before a bootstrap, which can afford to wait for a TLS handshake from another continent.
 const BOOTSTRAP_LISTEN_TIME: Duration = Duration::from_secs(2);
 
+/// The facts that a start decides by, and the means to carry the decision out. Dropped when the start is complete.
+pub(crate) struct Start {
+    pub(crate) config: Arc<ReplicaConfig>,
+    pub(crate) seams: Seams,
+    /// For messages.
+    pub(crate) directory: String,
+    pub(crate) store: LogStore,
+    pub(crate) transport: Transport,
+    pub(crate) callers: Callers,
+    pub(crate) raft: Raft,
+    pub(crate) core: CoreView,
+    pub(crate) origin: Origin,
+    pub(crate) versions: Versions,
+    pub(crate) quarantine: QuarantineSwitch,
+    pub(crate) notices: Notices,
+    pub(crate) status: watch::Receiver<Status>,
+}
+
 /// What is decided before the start returns. [`run`] does the rest.
-pub(crate) async fn begin(context: &Context) -> Result<(), StartError> {
-    let Context { config, store, .. } = context;
+pub(crate) async fn begin(start: &Start) -> Result<(), StartError> {
+    let Start { config, store, .. } = start;
     let is_empty = store.cluster().is_none();
     let is_alone = match is_empty {
         true => config.join.is_empty() && config.initial_members.len() == 1,
-        false => is_only_voter(context),
+        false => is_only_voter(start),
     };
     if is_alone && config.repair.is_some() {
         let is_local = config
@@ -60,7 +87,7 @@ pub(crate) async fn begin(context: &Context) -> Result<(), StartError> {
         } else {
             LISTEN_TIME
         };
-        if timeout(limit, context.peers.callers().any()).await.is_err() && !is_empty && config.join.is_empty() {
+        if timeout(limit, start.callers.any()).await.is_err() && !is_empty && config.join.is_empty() {
             return Ok(());
         }
     } else if !is_empty {
@@ -69,7 +96,7 @@ pub(crate) async fn begin(context: &Context) -> Result<(), StartError> {
     }
     let deadline = Instant::now() + JOIN_TIMEOUT;
     loop {
-        let obstacles = carry_out(context, decide(context).await?).await?;
+        let obstacles = carry_out(start, decide(start).await?).await?;
         if config.join.is_empty() || store.cluster().is_some() {
             return Ok(());
         }
@@ -83,62 +110,60 @@ pub(crate) async fn begin(context: &Context) -> Result<(), StartError> {
 }
 
 /// Completes the start in the background, and fails the replica if it must not continue.
-pub(crate) async fn run(context: Context) {
-    if let Err(error) = complete(&context).await {
-        tracing::error!(node_id = context.config.node_id, %error, "the start failed");
-        context.store.fail(error.to_string());
+pub(crate) async fn run(start: Start) {
+    if let Err(error) = complete(&start).await {
+        tracing::error!(node_id = start.config.node_id, %error, "the start failed");
+        start.store.fail(error.to_string());
     }
 }
 
-async fn complete(context: &Context) -> Result<(), StartError> {
-    let cluster = await_cluster(context).await?;
+async fn complete(start: &Start) -> Result<(), StartError> {
+    let cluster = await_cluster(start).await?;
     let entering = async {
-        if cluster.founder && context.store.is_pristine() {
-            bootstrap::found(context, cluster.id).await?;
+        if cluster.founder && start.store.is_pristine() {
+            bootstrap::found(start, cluster.id).await?;
         } else if cluster.joining {
-            joining::run(context).await;
+            joining::run(start).await;
         } else {
-            bootstrap::await_first_entry(context).await;
+            bootstrap::await_first_entry(start).await;
         }
         Ok(())
     };
-    futures_util::future::try_join(entering, confirm(context))
-        .await
-        .map(drop)
+    futures_util::future::try_join(entering, confirm(start)).await.map(drop)
 }
 
-async fn await_cluster(context: &Context) -> Result<ClusterRecord, StartError> {
-    let (node_id, notices, began) = (context.config.node_id, context.peers.notices(), Instant::now());
-    if context.store.cluster().is_none() {
+async fn await_cluster(start: &Start) -> Result<ClusterRecord, StartError> {
+    let (node_id, notices, began) = (start.config.node_id, &start.notices, Instant::now());
+    if start.store.cluster().is_none() {
         tracing::info!(node_id, "waiting for cluster bootstrap");
     }
     loop {
-        if let Some(cluster) = context.store.cluster() {
+        if let Some(cluster) = start.store.cluster() {
             notices.settle(Matter::Founding);
             return Ok(cluster);
         }
         sleep(ROUND_PAUSE).await;
-        let obstacles = carry_out(context, decide(context).await?).await?;
+        let obstacles = carry_out(start, decide(start).await?).await?;
         let is_due = |first: &Obstacle| matches!(first, Obstacle::Conflict(_)) || began.elapsed() >= REPORT_DELAY;
         if obstacles.first().is_some_and(is_due) {
             let text = format!(
                 "the cluster is not bootstrapped: {}. Bootstrap requires all {} members",
                 describe(&obstacles),
-                context.config.initial_members.len()
+                start.config.initial_members.len()
             );
             notices.say(node_id, Matter::Founding, text);
         }
     }
 }
 
-async fn confirm(context: &Context) -> Result<(), StartError> {
-    while context.config.repair.is_some() {
-        if addresses(context).await.is_empty() {
-            context.peers.callers().any().await;
+async fn confirm(start: &Start) -> Result<(), StartError> {
+    while start.config.repair.is_some() {
+        if addresses(start).await.is_empty() {
+            start.callers.any().await;
         }
-        match decide(context).await? {
-            Decision::Resume { is_confirmed: true } if !is_only_voter(context) => break,
-            decision => drop(carry_out(context, decision).await?),
+        match decide(start).await? {
+            Decision::Resume { is_confirmed: true } if !is_only_voter(start) => break,
+            decision => drop(carry_out(start, decision).await?),
         }
         sleep(CONFIRM_INTERVAL).await;
     }
@@ -146,18 +171,18 @@ async fn confirm(context: &Context) -> Result<(), StartError> {
 }
 
 /// By the core's membership, of which the status may not know yet.
-fn is_only_voter(context: &Context) -> bool {
-    context
-        .peers
+fn is_only_voter(start: &Start) -> bool {
+    start
+        .core
         .membership()
         .membership()
         .voter_ids()
-        .eq([context.config.node_id])
+        .eq([start.config.node_id])
 }
 
-async fn addresses(context: &Context) -> BTreeSet<String> {
-    let contacts = context.config.join_endpoints(context.peers.seams()).await;
-    let (config, status) = (&context.config, context.status.peek());
+async fn addresses(start: &Start) -> BTreeSet<String> {
+    let contacts = start.config.join_endpoints(&start.seams).await;
+    let (config, status) = (&start.config, start.status.peek());
     let configured = config
         .initial_members
         .iter()
@@ -168,22 +193,22 @@ async fn addresses(context: &Context) -> BTreeSet<String> {
     let others = others.map(|(_, address)| address.to_owned());
     others
         .chain(contacts)
-        .chain(context.peers.callers().recent().into_iter().map(|it| it.0))
+        .chain(start.callers.recent().into_iter().map(|it| it.0))
         .collect()
 }
 
-async fn decide(context: &Context) -> Result<Decision, StartError> {
-    let requests = addresses(context).await.into_iter().map(|address| async move {
-        let response = context.peers.identify(&address, ASK_TIMEOUT).await;
+async fn decide(start: &Start) -> Result<Decision, StartError> {
+    let requests = addresses(start).await.into_iter().map(|address| async move {
+        let response = start.transport.identify(&address, ASK_TIMEOUT).await;
         (address, response.map_err(|error| error.reason))
     });
-    let (responses, store) = (Responses::from_iter(join_all(requests).await), &context.store);
+    let (responses, store) = (Responses::from_iter(join_all(requests).await), &start.store);
     if is_planted(Bug::WipedVotes)
         && store.cluster().is_none()
-        && context.config.join.is_empty()
-        && let Some(id) = crate::planted_bugs::named_cluster(&responses)
+        && start.config.join.is_empty()
+        && let Some(id) = crate::planted_bugs::named_cluster(responses.values().flatten())
     {
-        save_cluster(context, ClusterRecord::adopted(id)).await?;
+        save_cluster(start, ClusterRecord::adopted(id)).await?;
     }
     // Read after the responses. No member votes before this one has stored the cluster id, so a cluster that was bootstrapped
     // meanwhile is not mistaken for one that knew this member before.
@@ -191,16 +216,16 @@ async fn decide(context: &Context) -> Result<Decision, StartError> {
     let stored = match store.cluster() {
         Some(cluster) => Stored::Member {
             cluster_id: cluster.id.to_string(),
-            is_restore: context.peers.guard().origin().is_restore(),
+            is_restore: start.origin.is_restore(),
             last: store.last_log_id(),
-            alone_since: context.peers.membership().log_id().filter(|_| is_only_voter(context)),
+            alone_since: start.core.membership().log_id().filter(|_| is_only_voter(start)),
         },
         None if is_pristine => Stored::Empty,
         None => Stored::Damaged("there is a log but the cluster id is missing".into()),
     };
     let situation = Situation {
-        config: &context.config,
-        directory: context.peers.guard().data().to_string(),
+        config: &start.config,
+        directory: start.directory.clone(),
         stored,
         responses,
     };
@@ -208,19 +233,19 @@ async fn decide(context: &Context) -> Result<Decision, StartError> {
 }
 
 /// Returns what the start waits for.
-async fn carry_out(context: &Context, decision: Decision) -> Result<BTreeSet<Obstacle>, StartError> {
+async fn carry_out(start: &Start, decision: Decision) -> Result<BTreeSet<Obstacle>, StartError> {
     match decision {
         Decision::Resume { .. } => {}
         Decision::Bootstrap(id) => {
-            let id = id.unwrap_or_else(|| ClusterId(context.peers.seams().random_uuid()));
-            save_cluster(context, ClusterRecord::founded(id)).await?;
+            let id = id.unwrap_or_else(|| ClusterId(start.seams.random_uuid()));
+            save_cluster(start, ClusterRecord::founded(id)).await?;
         }
-        Decision::Join(peer, address) => match context.peers.ask_to_be_admitted(&address, DECIDE_TIMEOUT).await {
+        Decision::Join(peer, address) => match joining::ask_to_be_admitted(start, &address).await {
             // The witness was outdated, or this is a replaced voter. Only the leader's reply is confirmed by a quorum.
             Ok(reply) if reply.is_voter => {
-                let (node_id, cluster_id) = (context.config.node_id, reply.cluster_id);
+                let (node_id, cluster_id) = (start.config.node_id, reply.cluster_id);
                 return Err(quarantine(
-                    context,
+                    start,
                     StartError::LostDirectory {
                         node_id,
                         peer,
@@ -229,11 +254,11 @@ async fn carry_out(context: &Context, decision: Decision) -> Result<BTreeSet<Obs
                 )
                 .await);
             }
-            Ok(reply) => save_cluster(context, joining::admitted(&context.config, &reply)?).await?,
-            Err(error) if error.is_refusal => return Err(join_error(&context.config, error.to_string())),
+            Ok(reply) => save_cluster(start, joining::admitted(&start.config, &reply)?).await?,
+            Err(error) if error.is_refusal => return Err(join_error(&start.config, error.to_string())),
             Err(error) => return Ok([Obstacle::Unavailable(error.to_string())].into()),
         },
-        Decision::Repair(error) => return Err(quarantine(context, error).await),
+        Decision::Repair(error) => return Err(quarantine(start, error).await),
         Decision::Wait(obstacles) => return Ok(obstacles),
         Decision::Reject(error) => return Err(error),
     }
@@ -241,25 +266,25 @@ async fn carry_out(context: &Context, decision: Decision) -> Result<BTreeSet<Obs
 }
 
 /// Makes the next start repair the directory.
-async fn quarantine(context: &Context, error: StartError) -> StartError {
-    if context.config.repair.is_some() {
-        context.peers.guard().quarantine(match &error {
+async fn quarantine(start: &Start, error: StartError) -> StartError {
+    if start.config.repair.is_some() {
+        start.quarantine.trip(match &error {
             StartError::Damaged { reason, .. } => Quarantine::Wrong(reason.clone()),
             _ => Quarantine::Empty("its data directory is empty".into()),
         });
         // The replica fails once the marker is written. An error means that it has stopped.
-        drop(context.status.clone().wait_for(|status| status.fatal.is_some()).await);
+        drop(start.status.clone().wait_for(|status| status.fatal.is_some()).await);
     }
     error
 }
 
-async fn save_cluster(context: &Context, cluster: ClusterRecord) -> Result<(), StartError> {
-    context
+async fn save_cluster(start: &Start, cluster: ClusterRecord) -> Result<(), StartError> {
+    start
         .store
         .save_cluster(cluster)
         .await
         .map_err(|source| StartError::Storage {
-            directory: context.peers.guard().data().to_string(),
+            directory: start.directory.clone(),
             source,
         })
 }

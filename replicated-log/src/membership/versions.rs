@@ -15,32 +15,23 @@ use tokio::sync::watch;
 
 use super::settings;
 use crate::NodeId;
-use crate::config::ReplicaConfig;
+use crate::config::{ReplicaConfig, Support};
+use crate::controls::ControlStore;
 use crate::error::MembershipError;
-use crate::network::Peers;
-use crate::network::proto::{Controls, IdentifyReply};
+use crate::liveness::links::Links;
 use crate::status::Status;
-use crate::status::notices::Matter;
+use crate::status::notices::{Matter, Notices};
 use crate::storage::log_store::{Format, LogStore};
+use crate::transport::Transport;
+use crate::transport::proto::{self, Controls, IdentifyReply};
+use crate::types::ticks::Ticks;
 
 /// For how long a member may take to answer.
-const ASK_TIMEOUT: Duration = Duration::from_secs(2);
+pub(super) const ASK_TIMEOUT: Duration = Duration::from_secs(2);
 /// Pause between two rounds, unless the members change before: a member comes back with another program at any time.
 const PAUSE: Duration = Duration::from_millis(500);
 /// So many pauses while no member has restarted: only a reload can change its answer.
 const STEADY_PAUSES: u32 = 4;
-
-/// What a replica says of its program.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Support {
-    /// The version up to which it understands everything.
-    pub version: u32,
-    /// The program's own version, for people; empty if it does not say.
-    pub program: String,
-    /// Which of the settings that all members should share are set, as words in any order; `None` if it does not say. Whoever
-    /// lacks one that a member has cannot join, and the leader tells of members that differ.
-    pub settings: Option<String>,
-}
 
 impl From<IdentifyReply> for Support {
     fn from(reply: IdentifyReply) -> Self {
@@ -78,26 +69,30 @@ impl Survey {
 }
 
 /// What this replica knows of versions. Clones share it.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug)]
 pub(crate) struct Versions(Arc<Shared>);
 
-#[derive(Debug, Default)]
+#[derive(Debug)]
 struct Shared {
     node_id: NodeId,
     own: watch::Sender<Support>,
     own_description: watch::Sender<Option<String>>,
     /// Of the members in `survey` that have one.
     descriptions: watch::Sender<BTreeMap<NodeId, String>>,
-    reached: watch::Sender<u32>,
+    /// What the state machine has applied its way to.
+    reached: watch::Receiver<u32>,
     survey: watch::Sender<Survey>,
 }
 
 impl Versions {
-    pub(crate) fn new(config: &ReplicaConfig) -> Self {
+    pub(crate) fn new(config: &ReplicaConfig, reached: watch::Receiver<u32>) -> Self {
         Versions(Arc::new(Shared {
             node_id: config.node_id,
             own: watch::Sender::new(config.support.clone()),
-            ..Shared::default()
+            own_description: watch::Sender::new(config.description.clone()),
+            descriptions: Default::default(),
+            reached,
+            survey: Default::default(),
         }))
     }
 
@@ -125,11 +120,31 @@ impl Versions {
         self.0.survey.subscribe()
     }
 
-    /// The state machine has applied its way to this version.
-    pub(crate) fn reach(&self, version: u32) {
-        if version != self.reached() {
-            self.0.reached.send_replace(version);
+    /// What the members have answered in this term.
+    pub(crate) fn support_in(&self, term: u64) -> BTreeMap<NodeId, proto::Support> {
+        let survey = self.0.survey.peek();
+        let answered = survey.members.iter().filter(|_| survey.term == term);
+        let answered = answered.filter_map(|(node_id, support)| {
+            let support = support.clone()?;
+            Some((
+                *node_id,
+                proto::Support {
+                    supported_version: support.version,
+                    program: support.program,
+                },
+            ))
+        });
+        answered.collect()
+    }
+
+    /// Answers a message that exists since this version. For tests.
+    pub(crate) fn answer_rehearsal(&self, since_version: u32) -> Result<proto::RehearseReply, tonic::Status> {
+        if since_version > self.0.own.peek().version {
+            return Err(tonic::Status::unimplemented(
+                "this release does not support the request",
+            ));
         }
+        Ok(proto::RehearseReply {})
     }
 
     pub(crate) fn reached(&self) -> u32 {
@@ -173,113 +188,117 @@ impl Versions {
     }
 }
 
-/// The same for a replica that is to be added at this address. One that does not run yet is looked at when it joins.
-pub(crate) async fn admit(peers: &Peers, node_id: NodeId, address: &str) -> Result<(), MembershipError> {
-    match peers.identify(address, ASK_TIMEOUT).await {
-        Ok(reply) => peers.versions().admit(node_id, &reply.into()),
-        Err(error) => {
-            tracing::info!(node_id, %error, "a new member has not reported its supported version yet");
-            Ok(())
-        }
-    }
-}
-
 /// Lets the store write this format once the version is reached from which no member goes back to a program without it.
 pub(crate) async fn raise_format(versions: Versions, since: u32, format: Format, store: LogStore) {
-    let mut reached = versions.0.reached.subscribe();
+    let mut reached = versions.0.reached.clone();
     let is_reached = reached.wait_for(|reached| *reached >= since).await.is_ok();
     if is_reached && let Err(error) = store.raise_format(format).await {
         tracing::warn!(%error, "the log keeps its format until the next start");
     }
 }
 
-/// Forgets what the members have answered in a term that is over.
-fn forget_former(peers: &Peers, now: &Status) {
-    let survey = &peers.versions().0.survey;
-    let asked_in = survey.peek().term;
-    if !now.is_leader() || now.term != asked_in {
-        peers.versions().0.descriptions.send_replace(BTreeMap::new());
-        survey.send_replace(Survey::default());
-        peers.notices().settle(Matter::Settings);
-    }
+/// Asks the members what they support.
+pub(crate) struct Surveyor {
+    pub(crate) versions: Versions,
+    pub(crate) transport: Transport,
+    pub(crate) store: LogStore,
+    pub(crate) links: Arc<Links>,
+    pub(crate) controls: ControlStore,
+    pub(crate) notices: Notices,
+    pub(crate) ticks: Ticks,
 }
 
-/// Tells the operator of members that differ, for as long as they do.
-fn compare_settings(peers: &Peers) {
-    let differences = settings::differ(&peers.versions().0.survey.peek().settings());
-    match differences {
-        None => peers.notices().settle(Matter::Settings),
-        Some(differences) => {
-            let text = format!("the members have different settings, and any of them may lead: {differences}");
-            peers.notices().say(peers.node_id(), Matter::Settings, text);
+impl Surveyor {
+    /// Forgets what the members have answered in a term that is over.
+    fn forget_former(&self, now: &Status) {
+        let survey = &self.versions.0.survey;
+        let asked_in = survey.peek().term;
+        if !now.is_leader() || now.term != asked_in {
+            self.versions.0.descriptions.send_replace(BTreeMap::new());
+            survey.send_replace(Survey::default());
+            self.notices.settle(Matter::Settings);
         }
     }
-}
 
-/// Runs on every replica; asks while it leads. Ends with the replica.
-pub(crate) async fn ask_members(peers: Peers, mut status: watch::Receiver<Status>) {
-    loop {
-        forget_former(&peers, &status.peek());
-        let Ok(now) = status.wait_for(Status::is_leader).await.map(|status| status.clone()) else {
-            return;
-        };
-        let members = now.voters.iter().chain(&now.learners);
-        let answers = members.map(|(node_id, address)| ask(&peers, &now, *node_id, address));
-        let mut survey = Survey {
-            term: now.term,
-            members: BTreeMap::new(),
-        };
-        let mut descriptions = BTreeMap::new();
-        for (node_id, support, description) in join_all(answers).await {
-            survey.members.insert(node_id, support);
-            descriptions.extend(description.map(|description| (node_id, description)));
-        }
-        let is_complete = survey.supported_by_all().is_some();
-        peers.versions().0.descriptions.send_replace(descriptions);
-        peers.versions().0.survey.send_replace(survey);
-        compare_settings(&peers);
-        let is_other =
-            |status: &Status| (status.term, &status.voters, &status.learners) != (now.term, &now.voters, &now.learners);
-        for _ in 0..STEADY_PAUSES {
-            let changed = tokio::time::timeout_at(peers.contact().next_tick(PAUSE), status.wait_for(is_other));
-            if changed.await.is_ok() || !is_complete || !peers.links().all_follow(peers.store().vote()) {
-                break;
+    /// Tells the operator of members that differ, for as long as they do.
+    fn compare_settings(&self) {
+        let differences = settings::differ(&self.versions.0.survey.peek().settings());
+        match differences {
+            None => self.notices.settle(Matter::Settings),
+            Some(differences) => {
+                let text = format!("the members have different settings, and any of them may lead: {differences}");
+                self.notices.say(self.transport.node_id(), Matter::Settings, text);
             }
         }
+    }
+
+    /// Runs on every replica; asks while it leads. Ends with the replica.
+    pub(crate) async fn run(self, mut status: watch::Receiver<Status>) {
+        loop {
+            self.forget_former(&status.peek());
+            let Ok(now) = status.wait_for(Status::is_leader).await.map(|status| status.clone()) else {
+                return;
+            };
+            let members = now.voters.iter().chain(&now.learners);
+            let answers = members.map(|(node_id, address)| self.ask(&now, *node_id, address));
+            let mut survey = Survey {
+                term: now.term,
+                members: BTreeMap::new(),
+            };
+            let mut descriptions = BTreeMap::new();
+            for (node_id, support, description) in join_all(answers).await {
+                survey.members.insert(node_id, support);
+                descriptions.extend(description.map(|description| (node_id, description)));
+            }
+            let is_complete = survey.supported_by_all().is_some();
+            self.versions.0.descriptions.send_replace(descriptions);
+            self.versions.0.survey.send_replace(survey);
+            self.compare_settings();
+            let is_other = |status: &Status| {
+                (status.term, &status.voters, &status.learners) != (now.term, &now.voters, &now.learners)
+            };
+            for _ in 0..STEADY_PAUSES {
+                let changed = tokio::time::timeout_at(self.ticks.next(PAUSE), status.wait_for(is_other));
+                if changed.await.is_ok() || !is_complete || !self.links.all_follow(self.store.vote()) {
+                    break;
+                }
+            }
+        }
+    }
+
+    /// A member's support and description.
+    async fn ask(&self, now: &Status, node_id: NodeId, address: &str) -> (NodeId, Option<Support>, Option<String>) {
+        if node_id == now.node_id {
+            return (node_id, Some(self.versions.own()), self.versions.own_description());
+        }
+        let mut reply = self.transport.identify_member(node_id, address, ASK_TIMEOUT).await.ok();
+        // A survey must not allow a higher version before this leader knows every member's holds.
+        let holds = reply.as_mut().map(|reply| std::mem::take(&mut reply.holds));
+        self.controls
+            .merge(holds.filter(|it| !it.is_empty()).map(|holds| Controls {
+                holds,
+                ..Controls::default()
+            }));
+        let description = reply.as_mut().and_then(|reply| reply.description.take());
+        (node_id, reply.map(Support::from), description)
     }
 }
 
 /// Sends the other voters a message that exists since this version.
 #[cfg(debug_assertions)]
-pub(crate) async fn rehearse(peers: &Peers, now: &Status, since_version: u32) -> Result<(), String> {
+pub(crate) async fn rehearse(transport: &Transport, now: &Status, since_version: u32) -> Result<(), String> {
     let others = now.voters.iter().filter(|(node_id, _)| **node_id != now.node_id);
     for (node_id, address) in others {
-        let answer = peers.rehearse((*node_id, address), since_version, ASK_TIMEOUT).await;
-        answer.map_err(|error| error.to_string())?;
+        let answer = crate::transport::bounded(address, ASK_TIMEOUT, async {
+            let request = transport.sign(proto::RehearseRequest { since_version }, *node_id)?;
+            transport
+                .client(address, crate::transport::Lane::Control)?
+                .rehearse(request)
+                .await
+        });
+        answer.await.map_err(|error| error.to_string())?;
     }
     Ok(())
-}
-
-/// A member's support and description.
-async fn ask(peers: &Peers, now: &Status, node_id: NodeId, address: &str) -> (NodeId, Option<Support>, Option<String>) {
-    if node_id == now.node_id {
-        return (
-            node_id,
-            Some(peers.versions().own()),
-            peers.versions().own_description(),
-        );
-    }
-    let mut reply = peers.identify_member(node_id, address, ASK_TIMEOUT).await.ok();
-    // A survey must not allow a higher version before this leader knows every member's holds.
-    let holds = reply.as_mut().map(|reply| std::mem::take(&mut reply.holds));
-    peers
-        .controls()
-        .merge(holds.filter(|it| !it.is_empty()).map(|holds| Controls {
-            holds,
-            ..Controls::default()
-        }));
-    let description = reply.as_mut().and_then(|reply| reply.description.take());
-    (node_id, reply.map(Support::from), description)
 }
 
 #[cfg(test)]
@@ -307,9 +326,10 @@ mod tests {
     #[test]
     fn a_program_that_is_too_old_cannot_join_and_is_told_both_versions() {
         let config = ReplicaConfig::new(1, "c", std::net::SocketAddr::from(([127, 0, 0, 1], 1)));
-        let versions = Versions::new(&config);
+        let (reached, watched) = watch::channel(0);
+        let versions = Versions::new(&config, watched);
         versions.admit(4, &Support::default()).unwrap();
-        versions.reach(2);
+        reached.send_replace(2);
         versions.admit(4, &support(2).unwrap()).unwrap();
         let refused = versions.admit(4, &support(1).unwrap()).unwrap_err().to_string();
         assert!(
@@ -326,7 +346,7 @@ mod tests {
         };
         let mut config = ReplicaConfig::new(1, "c", std::net::SocketAddr::from(([127, 0, 0, 1], 1)));
         config.support = with("--a");
-        let versions = Versions::new(&config);
+        let versions = Versions::new(&config, watch::channel(0).1);
         let refused = versions.admit(4, &with("")).unwrap_err().to_string();
         assert!(refused.contains("--a is set on node 1 and not on node 4"), "{refused}");
         versions.admit(4, &with("--a --b")).unwrap();

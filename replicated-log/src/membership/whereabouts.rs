@@ -3,7 +3,7 @@
 //! The membership says who votes; it also says where everybody was when it was last written. A member may have moved since, or all of
 //! them. So whoever misses somebody asks at every address it has heard of who is there: those of the membership, those of its own
 //! configuration, and what others say. An answer counts if it names this cluster and a member of it, and from then on that member is
-//! reached there (`network::address_book`), for votes and entries as for everything else.
+//! reached there (`transport::address_book`), for votes and entries as for everything else.
 //!
 //! A member whose own address is not the one in the membership goes on telling the others until it is. The leader asks at the new
 //! address, and writes it down in the membership as an entry.
@@ -14,19 +14,24 @@
 mod sightings;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use seams::Peek;
+use seams::{Peek, Seams};
+use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
 
 use self::sightings::{Finding, Sighting};
 use super::changes;
 use crate::NodeId;
-use crate::network::parse_log_id;
-use crate::network::server::Context;
+use crate::config::ReplicaConfig;
+use crate::raft::Raft;
 use crate::status::Status;
-use crate::status::notices::Matter;
+use crate::status::notices::{Matter, Notices};
+use crate::storage::log_store::LogStore;
+use crate::transport::{Transport, parse_log_id};
+use crate::types::ticks::Ticks;
 
 /// For how long one question may take.
 const ASK_TIMEOUT: Duration = Duration::from_secs(2);
@@ -37,39 +42,60 @@ const PAUSE_MAX: Duration = Duration::from_secs(2);
 /// For how long nobody may lead before the operator is told: some elections on a slow machine.
 const LEADERLESS_PATIENCE: Duration = Duration::from_secs(5);
 
-/// Looks for missing members for as long as this replica runs.
-pub(crate) async fn run(context: Context) {
-    let mut search = Search {
-        context,
-        leaderless_since: None,
-    };
-    let mut pause = PAUSE_MIN;
-    loop {
-        search.context.peers.tick(PAUSE_MIN).await;
-        if pause > PAUSE_MIN {
-            // Either a member says that it has moved, or it is time to ask again.
-            drop(timeout(pause - PAUSE_MIN, search.context.peers.book().news()).await);
-        }
-        let status = search.context.status.peek().clone();
-        if search.is_due(&status) {
-            search.round(&status).await;
-            pause = (pause * 2).min(PAUSE_MAX);
-        } else {
-            pause = PAUSE_MIN;
-        }
-    }
-}
-
-struct Search {
-    context: Context,
+/// Looks for missing members.
+pub(crate) struct Search {
+    config: Arc<ReplicaConfig>,
+    seams: Seams,
+    raft: Raft,
+    store: LogStore,
+    transport: Transport,
+    notices: Notices,
     leaderless_since: Option<Instant>,
 }
 
 impl Search {
+    pub(crate) fn new(
+        config: Arc<ReplicaConfig>,
+        seams: Seams,
+        raft: Raft,
+        store: LogStore,
+        transport: Transport,
+        notices: Notices,
+    ) -> Self {
+        Search {
+            config,
+            seams,
+            raft,
+            store,
+            transport,
+            notices,
+            leaderless_since: None,
+        }
+    }
+
+    /// Runs for as long as this replica does.
+    pub(crate) async fn run(mut self, status: watch::Receiver<Status>, ticks: Ticks) {
+        let mut pause = PAUSE_MIN;
+        loop {
+            ticks.tick(PAUSE_MIN).await;
+            if pause > PAUSE_MIN {
+                // Either a member says that it has moved, or it is time to ask again.
+                drop(timeout(pause - PAUSE_MIN, self.transport.book().news()).await);
+            }
+            let status = status.peek().clone();
+            if self.is_due(&status) {
+                self.round(&status).await;
+                pause = (pause * 2).min(PAUSE_MAX);
+            } else {
+                pause = PAUSE_MIN;
+            }
+        }
+    }
+
     /// Whether somebody is missing, or this replica is not where the others look for it.
     fn is_due(&mut self, status: &Status) -> bool {
-        let config = &self.context.config;
-        let notices = self.context.peers.notices();
+        let config = &self.config;
+        let notices = &self.notices;
         if status.leader.is_some() {
             self.leaderless_since = None;
             notices.settle(Matter::Leaderless);
@@ -93,7 +119,7 @@ impl Search {
 
     /// Members that say that they have moved.
     fn moved(&self, status: &Status) -> BTreeMap<NodeId, String> {
-        let mut hearsay = self.context.peers.book().hearsay();
+        let mut hearsay = self.transport.book().hearsay();
         hearsay.retain(|member, address| status.address_of(*member).is_some_and(|listed| listed != address));
         hearsay
     }
@@ -101,8 +127,8 @@ impl Search {
     async fn round(&mut self, status: &Status) {
         let (sightings, failures) = self.ask_everywhere(status).await;
         self.tell(status, &sightings, &failures);
-        let node_id = self.context.config.node_id;
-        let book = self.context.peers.book();
+        let node_id = self.config.node_id;
+        let book = self.transport.book();
         let mut moved = BTreeMap::new();
         for (member, listed) in status.members() {
             // What a learner had is filled again.
@@ -129,7 +155,7 @@ impl Search {
             }
         }
         if status.is_leader() && !moved.is_empty() {
-            match changes::set_addresses(&self.context.raft, &moved).await {
+            match changes::set_addresses(&self.raft, &moved).await {
                 Ok(()) => tracing::info!(node_id, members = ?moved, "member addresses changed"),
                 Err(error) => tracing::info!(node_id, %error, "new member addresses are not persisted yet"),
             }
@@ -138,20 +164,18 @@ impl Search {
 
     /// Asks at all known addresses who is there, and at those that are heard of by that.
     async fn ask_everywhere(&self, status: &Status) -> (Vec<Sighting>, BTreeMap<String, String>) {
-        let config = &self.context.config;
-        let cluster_id = self.context.store.cluster().map(|cluster| cluster.id.to_string());
+        let config = &self.config;
+        let cluster_id = self.store.cluster().map(|cluster| cluster.id.to_string());
         let mut known: BTreeSet<String> = status.members().map(|(_, address)| address.to_owned()).collect();
         known.extend(config.initial_members.values().cloned());
-        known.extend(config.join_endpoints(self.context.peers.seams()).await);
+        known.extend(config.join_endpoints(&self.seams).await);
         known.extend(self.moved(status).into_values());
         known.insert(config.advertise.clone());
         let (mut sightings, mut failures) = (Vec::new(), BTreeMap::new());
         let mut asked = BTreeSet::new();
         while asked != known {
             let new: Vec<String> = known.difference(&asked).cloned().collect();
-            let questions = new
-                .iter()
-                .map(|address| self.context.peers.identify(address, ASK_TIMEOUT));
+            let questions = new.iter().map(|address| self.transport.identify(address, ASK_TIMEOUT));
             for (address, answer) in new.iter().zip(join_all(questions).await) {
                 match answer {
                     Ok(reply) if reply.cluster_id == cluster_id => {
@@ -179,9 +203,9 @@ impl Search {
     /// Tells the operator what keeps this replica from taking part, if it is more than an election.
     fn tell(&mut self, status: &Status, sightings: &[Sighting], failures: &BTreeMap<String, String>) {
         let leaderless = self.leaderless_for(status);
-        let config = &self.context.config;
-        let (node_id, notices) = (config.node_id, self.context.peers.notices());
-        let last = self.context.store.last_log_id();
+        let config = &self.config;
+        let (node_id, notices) = (config.node_id, &self.notices);
+        let last = self.store.last_log_id();
         let leader = sightings.iter().map(|sighting| &sighting.reply).find(|reply| {
             let theirs = reply.last_log_id.map(parse_log_id);
             reply.leader == Some(reply.node_id) && theirs >= last
@@ -231,7 +255,7 @@ impl Search {
         if self.leaderless_for(status) < LEADERLESS_PATIENCE {
             return;
         }
-        let node_id = self.context.config.node_id;
+        let node_id = self.config.node_id;
         let is_there = |voter| voter == node_id || sightings.iter().any(|sighting| sighting.reply.node_id == voter);
         let missing = status.voters.iter().filter(|(voter, _)| !is_there(**voter));
         let missing: Vec<String> = missing
@@ -249,15 +273,15 @@ impl Search {
             let missing = missing.join(", ");
             format!("no leader: {quorum} of {voters} voters are needed, and these are unreachable: {missing}")
         };
-        self.context.peers.notices().say(node_id, Matter::Leaderless, text);
+        self.notices.say(node_id, Matter::Leaderless, text);
     }
 
     fn tell_removed(&self, status: &Status) {
-        let node_id = self.context.config.node_id;
+        let node_id = self.config.node_id;
         let cluster = status.cluster_id.as_deref().unwrap_or_default();
         let text =
             format!("node {node_id} was removed from cluster {cluster}: stop this process, it is no longer a member");
-        let notices = self.context.peers.notices();
+        let notices = &self.notices;
         notices.settle(Matter::Leaderless);
         notices.say(node_id, Matter::Removed, text);
     }

@@ -24,13 +24,14 @@ use tokio::time::{Instant, sleep, sleep_until};
 use tokio_util::sync::CancellationToken;
 
 use self::pacing::{Delays, Flight, Pacing};
-use super::waiting::{Reply, Waiting};
 use crate::NodeId;
 use crate::error::{ProposeError, QueueFull};
-use crate::log::Raft;
-use crate::network::Peers;
+use crate::liveness::links::Links;
+use crate::raft::Raft;
+use crate::raft::waiting::{Reply, Waiting};
 use crate::status::Status;
 use crate::status::counters::Event;
+use crate::storage::log_store::LogStore;
 use crate::types::type_config::CommandGroup;
 
 /// Commands of one entry at most: some milliseconds of apply.
@@ -140,7 +141,8 @@ struct Committer {
     raft: Raft,
     status: watch::Receiver<Status>,
     timeout: Duration,
-    peers: Peers,
+    links: Arc<Links>,
+    store: LogStore,
 }
 
 /// A queue and the batcher that works on it.
@@ -150,7 +152,8 @@ pub(crate) fn batcher(
     status: watch::Receiver<Status>,
     timeout: Duration,
     pause: Pause,
-    peers: Peers,
+    links: Arc<Links>,
+    store: LogStore,
 ) -> (Proposer, Batcher) {
     let (sender, queue) = mpsc::channel(QUEUE_PROPOSALS_MAX);
     let bytes = Arc::new(AtomicUsize::new(0));
@@ -170,7 +173,8 @@ pub(crate) fn batcher(
             raft,
             status,
             timeout,
-            peers,
+            links,
+            store,
         }),
         pause,
     };
@@ -274,9 +278,13 @@ impl Batcher {
 }
 
 impl Committer {
+    fn step_time(&self) -> Duration {
+        self.links.step_time(self.store.disk_speed())
+    }
+
     fn delays(&self) -> Delays {
-        let (round_trip, sync) = self.peers.links().quorum_delays(&self.status.peek());
-        let sync = sync.max(self.peers.store().disk_speed().typical.unwrap_or_default());
+        let (round_trip, sync) = self.links.quorum_delays(&self.status.peek());
+        let sync = sync.max(self.store.disk_speed().typical.unwrap_or_default());
         Delays { round_trip, sync }
     }
 
@@ -286,7 +294,7 @@ impl Committer {
         if due > Instant::now() {
             sleep_until(due).await;
         }
-        while previous.is_some_and(|(origin, group)| !self.peers.store().ends_with(origin, group)) {
+        while previous.is_some_and(|(origin, group)| !self.store.ends_with(origin, group)) {
             sleep(LEASE_RETRY).await;
         }
     }
@@ -301,9 +309,9 @@ impl Committer {
             }
             if !lease_is_lost {
                 lease_is_lost = true;
-                self.peers.store().counters().count(Event::LeasesLost);
+                self.store.counters().count(Event::LeasesLost);
             }
-            if start.elapsed() > LEASE_PATIENCE + 2 * self.peers.step_time() {
+            if start.elapsed() > LEASE_PATIENCE + 2 * self.step_time() {
                 return Err(ProposeError::Unavailable {
                     reason: "no quorum confirms this leader".into(),
                 });
@@ -323,7 +331,7 @@ impl Committer {
         {
             // The core's lease would last for seconds more, and leave the outcome unknown.
             let status = self.status.peek();
-            if status.is_leader() && !self.peers.links().has_quorum(&status) {
+            if status.is_leader() && !self.links.has_quorum(&status) {
                 return Ok(false);
             }
         }
@@ -362,6 +370,6 @@ impl Committer {
         if status.wait_for(|status| !status.is_leader()).await.is_err() {
             std::future::pending::<()>().await;
         }
-        sleep(STEPPED_DOWN_PATIENCE + 4 * self.peers.step_time()).await;
+        sleep(STEPPED_DOWN_PATIENCE + 4 * self.step_time()).await;
     }
 }

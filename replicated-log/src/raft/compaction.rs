@@ -1,12 +1,18 @@
 //! Keeps the log small in bytes. openraft counts entries; ours differ in size by a factor of many thousands, and all
 //! of them are in memory too.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use seams::Peek;
+use tokio::sync::watch;
 
-use crate::network::Lane;
-use crate::network::server::Context;
+use super::Raft;
+use crate::config::ReplicaConfig;
+use crate::status::Status;
+use crate::storage::log_store::LogStore;
+use crate::transport::{Lane, Transport};
+use crate::types::ticks::Ticks;
 
 /// Pause between two looks: a quarter second of full load is some ten MiB.
 const LOOK_EVERY: Duration = Duration::from_millis(250);
@@ -18,20 +24,21 @@ const CALM_LOOKS: u32 = 8;
 const CALM_PART: u64 = 8;
 
 /// Asks for snapshots and purges for as long as this replica runs.
-pub(crate) async fn run(context: Context) {
-    let Context {
-        config,
-        raft,
-        store,
-        status,
-        ..
-    } = &context;
+pub(crate) async fn run(
+    config: Arc<ReplicaConfig>,
+    raft: Raft,
+    store: LogStore,
+    transport: Transport,
+    status: watch::Receiver<Status>,
+    ticks: Ticks,
+) {
     let mut asked_at = None;
     let mut purged_upto = 0;
     let (mut applied_before, mut calm_looks) = (None, 0);
     loop {
-        context.peers.tick(LOOK_EVERY).await;
-        release_purge(&context);
+        ticks.tick(LOOK_EVERY).await;
+        let now = status.peek().clone();
+        release_purge(&config, &store, &transport, &now);
         let (snapshot, applied) = {
             let status = status.peek();
             (
@@ -72,12 +79,11 @@ pub(crate) async fn run(context: Context) {
 
 /// openraft purges nothing that a replication stream still needs, and a member with a full or hung disk keeps its stream for ever.
 /// Closing the connection lets the purge proceed; the member gets a snapshot later.
-fn release_purge(context: &Context) {
-    let (config, status) = (&context.config, context.status.peek().clone());
+fn release_purge(config: &ReplicaConfig, store: &LogStore, transport: &Transport, status: &Status) {
     let Some(snapshot) = status.snapshot.filter(|_| status.is_leader()) else {
         return;
     };
-    let by_bytes = context.store.index_of_youngest(config.bytes_kept.saturating_mul(2));
+    let by_bytes = store.index_of_youngest(config.bytes_kept.saturating_mul(2));
     let by_count = snapshot
         .index
         .checked_sub(config.entries_kept.saturating_add(config.snapshot_every));
@@ -86,9 +92,9 @@ fn release_purge(context: &Context) {
         return;
     }
     for (member, _) in status.matched.iter().filter(|(_, matched)| **matched < limit) {
-        if let Some(address) = context.peers.address_of(*member) {
+        if let Some(address) = transport.address_of(*member) {
             tracing::debug!(member, "closing the connection of a member that holds back the purge");
-            context.peers.close(&address, Lane::Entries);
+            transport.close(&address, Lane::Entries);
         }
     }
 }

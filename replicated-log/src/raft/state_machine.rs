@@ -13,11 +13,9 @@ use openraft::storage::{EntryResponder, RaftStateMachine};
 use openraft::{EntryPayload, RaftSnapshotBuilder};
 use planted::{Bug, RepairBug, is_planted};
 
+use super::applied::Published;
+use super::waiting::{Reply, Waiting};
 use crate::Applied;
-use crate::integrity::hashes::Hashes;
-use crate::membership::restore::Origin;
-use crate::membership::versions::Versions;
-use crate::proposals::waiting::{Reply, Waiting};
 use crate::status::counters::{Counters, Event};
 use crate::storage::snapshot::{Image, SnapshotData, SnapshotStore};
 use crate::types::erased::{AnyMachine, Outcome, View, ViewFormat};
@@ -45,9 +43,7 @@ pub(crate) struct Machine {
     waiting: Arc<Waiting>,
     snapshots: Arc<SnapshotStore>,
     counters: Counters,
-    versions: Versions,
-    hashes: Hashes,
-    origin: Origin,
+    published: Published,
 }
 
 impl Machine {
@@ -56,9 +52,7 @@ impl Machine {
         waiting: Arc<Waiting>,
         snapshots: Arc<SnapshotStore>,
         counters: Counters,
-        versions: Versions,
-        hashes: Hashes,
-        origin: Origin,
+        published: Published,
     ) -> Self {
         Machine {
             machine,
@@ -68,9 +62,7 @@ impl Machine {
             waiting,
             snapshots,
             counters,
-            versions,
-            hashes,
-            origin,
+            published,
         }
     }
 
@@ -92,7 +84,7 @@ impl Machine {
             .filter(|_| is_planted(Bug::SnapshotClaimsLess));
         Builder {
             view: Some(self.machine.view()),
-            history: self.hashes.history().clone(),
+            history: self.published.hashes.history().clone(),
             format: self.machine.format(),
             meta: SnapshotMeta {
                 last_log_id: before.or(self.applied),
@@ -104,14 +96,14 @@ impl Machine {
     }
 
     fn record_history(&self, entry: &Entry) {
-        let mut history = self.hashes.history();
+        let mut history = self.published.hashes.history();
         history.push(entry);
         history.commit_before(u64::MAX);
     }
 
     fn record_hash(&self) {
         if let Some((applied, hash)) = self.applied.zip(self.machine.state_hash()) {
-            self.hashes.record(applied, hash);
+            self.published.hashes.record(applied, hash);
         }
     }
 
@@ -145,8 +137,7 @@ impl Machine {
         }
         if let Some(upto) = upto {
             self.machine.applied(upto);
-            self.versions.reach(self.machine.version());
-            self.origin.observe(|| self.machine.restore());
+            self.published.observe(&*self.machine);
         }
         // Only now: whoever gets an outcome finds the state published.
         for (reply, applied) in answers {
@@ -214,10 +205,9 @@ impl RaftStateMachine<TypeConfig> for Machine {
         let upto = meta.last_log_id.as_ref().map(position).unwrap_or_default();
         // Freeing the former state takes long.
         seams::block_in_place(|| self.machine.install(upto, view));
-        self.hashes.reset(history);
+        self.published.hashes.reset(history);
         self.record_hash();
-        self.versions.reach(self.machine.version());
-        self.origin.observe(|| self.machine.restore());
+        self.published.observe(&*self.machine);
         tracing::info!(log_index = upto.index, term = upto.term, "installed a snapshot");
         Ok(())
     }

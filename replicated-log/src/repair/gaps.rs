@@ -3,8 +3,8 @@
 use openraft::LogIdOptionExt;
 use planted::RepairBug;
 
-use crate::network::{parse_log_id, proto, wire};
 use crate::storage::fragments::Fragments;
+use crate::transport::{parse_log_id, proto, wire};
 
 impl Fragments {
     pub(super) fn gaps(&self, accepts_snapshot: bool) -> proto::Gaps {

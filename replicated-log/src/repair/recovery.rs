@@ -17,18 +17,18 @@ use tokio_util::sync::CancellationToken;
 use tonic::{Code, Status};
 
 use self::transfer::Peer;
-use super::source::Damaged;
-use crate::autopilot::controls::ControlStore;
+use super::damaged::Damaged;
 use crate::config::ReplicaConfig;
+use crate::controls::ControlStore;
 use crate::error::StartError;
 use crate::membership::restore;
-use crate::network::{Connections, reason, server};
 use crate::status::notices::{Matter, Notices};
 use crate::storage::directory::{Directory, LOG, SNAPSHOTS};
 use crate::storage::fragments::Fragments;
 use crate::storage::log_store::{self, ClusterId, ClusterRecord};
 use crate::storage::snapshot::SnapshotStore;
 use crate::storage::staging::{self, PastRepairs};
+use crate::transport::{Connections, reason, server};
 use crate::types::erased::ViewFormat;
 use crate::types::history::History;
 use crate::types::removed;
@@ -124,7 +124,7 @@ pub(crate) async fn run(
         "the data directory needs repair"
     );
     recovery.show("starting");
-    let serving = server::serve_damaged(recovery.own.clone(), listener, stop.clone());
+    let serving = server::serve(recovery.own.routes(), listener, stop.clone());
     let repairing = async {
         let _stops_serving = stop.drop_guard();
         if damage.needs_operator {

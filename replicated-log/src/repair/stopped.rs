@@ -11,12 +11,12 @@ use bytes::Bytes;
 use openraft::EntryPayload;
 
 use crate::integrity::quarantine::Quarantine;
-use crate::network::proto::Controls;
 use crate::storage::directory::{Directory, LOG, SNAPSHOTS, if_present};
 use crate::storage::fragments::Fragments;
 use crate::storage::log_store::{NodeRecord, OpenError, TREES_FILE, sled};
 use crate::storage::snapshot::{Image, check_snapshot};
 use crate::storage::{log_store, snapshot, staging};
+use crate::transport::proto::Controls;
 use crate::types::state_machine::StateMachine;
 use crate::types::type_config::{Entry, SnapshotMeta, position};
 use crate::{LogPosition, NodeId};

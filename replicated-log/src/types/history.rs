@@ -169,7 +169,7 @@ impl History {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::network::proto;
+    use crate::transport::proto;
     use crate::types::type_config::{CommandGroup, log_id};
 
     /// A word for each entry: its term, and a letter for the proposer if it has commands. `|` ends the committed part,

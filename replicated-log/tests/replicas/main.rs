@@ -12,6 +12,7 @@ mod counters;
 mod disk_errors;
 mod identity;
 mod kills;
+mod layers;
 mod membership;
 mod moved;
 mod partition;

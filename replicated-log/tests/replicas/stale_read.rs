@@ -24,7 +24,7 @@ async fn settled_cluster(network: &Gated) -> Cluster {
 
 /// The reply to a request with entries comes late, after a later request without entries has been sent, and been lost.
 /// Both end at the same entry; openraft takes the reply for one to both, and the leader for confirmed after the read
-/// began. See `src/read_index.rs`.
+/// began. See `src/reads.rs`.
 #[tokio::test(start_paused = true)]
 async fn late_replies_confirm_no_leader_that_was_replaced() {
     let network = Gated::default();

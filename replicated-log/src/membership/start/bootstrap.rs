@@ -18,13 +18,15 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use tonic::Status;
 
-use super::{DECIDE_TIMEOUT, ROUND_PAUSE};
+use super::{DECIDE_TIMEOUT, ROUND_PAUSE, Start};
 use crate::NodeId;
+use crate::config::ReplicaConfig;
 use crate::error::StartError;
-use crate::network::server::Context;
 use crate::status::counters::{Cause, Event};
-use crate::storage::log_store::ClusterId;
+use crate::storage::log_store::{ClusterId, ClusterRecord, LogStore};
+use crate::transport::{Lane, bounded, proto, unavailable};
 use crate::types::type_config::Node;
 
 /// Time between two lines in the log about a founder that has not begun.
@@ -33,15 +35,21 @@ const FIRST_ENTRY_PATIENCE: Duration = Duration::from_secs(5);
 const ROUNDS_PER_LINE: u32 = 50;
 
 /// Makes all others remember the id, then starts the log.
-pub(super) async fn found(context: &Context, id: ClusterId) -> Result<(), StartError> {
-    let node_id = context.config.node_id;
-    let mut waiting: BTreeMap<NodeId, String> = context.config.initial_members.clone();
+pub(super) async fn found(start: &Start, id: ClusterId) -> Result<(), StartError> {
+    let node_id = start.config.node_id;
+    let mut waiting: BTreeMap<NodeId, String> = start.config.initial_members.clone();
     waiting.remove(&node_id);
     let mut round = 0;
     while !waiting.is_empty() {
         let attempts = waiting.iter().map(|(peer, address)| async move {
-            match context.peers.adopt(address, *peer, id, DECIDE_TIMEOUT).await {
-                Ok(()) => Some(*peer),
+            let request = proto::AdoptRequest {
+                cluster_name: start.config.cluster_name.clone(),
+                to_node: *peer,
+                cluster_id: id.to_string(),
+            };
+            let call = async { start.transport.client(address, Lane::Control)?.adopt(request).await };
+            match bounded(address, DECIDE_TIMEOUT, call).await {
+                Ok(proto::AdoptReply {}) => Some(*peer),
                 Err(error) if round % ROUNDS_PER_LINE == 0 => {
                     tracing::info!(node_id, peer, %error, "a member has not stored the new cluster's id yet");
                     None
@@ -57,15 +65,15 @@ pub(super) async fn found(context: &Context, id: ClusterId) -> Result<(), StartE
             tokio::time::sleep(ROUND_PAUSE).await;
         }
     }
-    let members: BTreeMap<NodeId, Node> = context
+    let members: BTreeMap<NodeId, Node> = start
         .config
         .initial_members
         .iter()
         .map(|(id, address)| (*id, Node::new(address)))
         .collect();
-    let counters = context.store.counters();
+    let counters = start.store.counters();
     counters.expect_campaign(0, Some(Cause::Founding));
-    match context.raft.initialize(members).await {
+    match start.raft.initialize(members).await {
         Ok(()) => {
             counters.count(Event::ClustersFounded);
             tracing::info!(node_id, cluster_id = %id, "bootstrapped the cluster");
@@ -77,11 +85,49 @@ pub(super) async fn found(context: &Context, id: ClusterId) -> Result<(), StartE
     Ok(())
 }
 
+/// Step 3 at the other members.
+pub(crate) async fn adopt(
+    config: &ReplicaConfig,
+    store: &LogStore,
+    request: proto::AdoptRequest,
+) -> Result<proto::AdoptReply, Status> {
+    if request.cluster_name != config.cluster_name || request.to_node != config.node_id {
+        return Err(Status::failed_precondition(format!(
+            "the request is for node {} of cluster '{}', this is node {} of cluster '{}'",
+            request.to_node, request.cluster_name, config.node_id, config.cluster_name
+        )));
+    }
+    let id: ClusterId = request
+        .cluster_id
+        .parse()
+        .map_err(|error| Status::invalid_argument(format!("cluster id '{}': {error}", request.cluster_id)))?;
+    match store.cluster() {
+        Some(cluster) if cluster.id == id => {}
+        Some(cluster) => {
+            let text = format!("this replica belongs to cluster {}, not {id}", cluster.id);
+            return Err(Status::failed_precondition(text));
+        }
+        None if !config.join.is_empty() || !store.is_pristine() => {
+            return Err(Status::failed_precondition("this replica is not waiting for bootstrap"));
+        }
+        // Durable before the answer: the founder lets nobody vote before all have answered.
+        None => {
+            store
+                .save_cluster(ClusterRecord::adopted(id))
+                .await
+                .map_err(unavailable)?;
+            store.counters().count(Event::ClustersAdopted);
+            tracing::info!(node_id = config.node_id, cluster_id = %id, "became a member of a new cluster");
+        }
+    }
+    Ok(proto::AdoptReply {})
+}
+
 /// Says who is missing for as long as the founder's first entry has not come.
-pub(super) async fn await_first_entry(context: &Context) {
-    let mut status = context.status.clone();
-    let node_id = context.config.node_id;
-    let founder = context.config.initial_members.keys().next();
+pub(super) async fn await_first_entry(start: &Start) {
+    let mut status = start.status.clone();
+    let node_id = start.config.node_id;
+    let founder = start.config.initial_members.keys().next();
     loop {
         let arrived = status.wait_for(|status| !status.voters.is_empty());
         // An error means that the replica has stopped.

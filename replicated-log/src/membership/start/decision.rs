@@ -9,9 +9,9 @@ use crate::NodeId;
 use crate::config::ReplicaConfig;
 use crate::error::StartError;
 use crate::membership::restore;
-use crate::network::parse_log_id;
-use crate::network::proto::IdentifyReply;
 use crate::storage::log_store::ClusterId;
+use crate::transport::parse_log_id;
+use crate::transport::proto::IdentifyReply;
 use crate::types::type_config::LogId;
 
 /// What the data directory holds.

@@ -1,7 +1,7 @@
 //! What the answers at several addresses say about one member.
 
 use crate::NodeId;
-use crate::network::proto::IdentifyReply;
+use crate::transport::proto::IdentifyReply;
 
 /// Who answered at an address. All belong to this cluster.
 #[derive(Clone, Debug)]
@@ -65,7 +65,7 @@ impl Finding {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::network::proto::LogId;
+    use crate::transport::proto::LogId;
 
     fn sighting(address: &str, node_id: NodeId, run: u64, wanted: Option<&str>, last: u64) -> Sighting {
         Sighting {

@@ -9,11 +9,11 @@ use tonic::{Status, Streaming};
 
 use super::{Failure, Recovery};
 use crate::NodeId;
-use crate::integrity::incarnation::DESCRIBE_TIMEOUT;
-use crate::network::{Lane, parse_log_id, proto, unavailable, wire};
+use crate::membership::incarnation::DESCRIBE_TIMEOUT;
 use crate::storage::fragments::Fragments;
 use crate::storage::log_store::{ClusterId, ClusterRecord, Format};
 use crate::storage::snapshot::SnapshotStore;
+use crate::transport::{Lane, parse_log_id, proto, unavailable, wire};
 use crate::types::codec::decode_entry;
 use crate::types::history::History;
 

@@ -11,8 +11,8 @@ use tempfile::TempDir;
 
 use super::{LogStore, MemoryStore, NodeRecord, sled};
 use crate::LogPosition;
-use crate::proposals::waiting::Waiting;
 use crate::raft::state_machine::Machine;
+use crate::raft::waiting::Waiting;
 use crate::storage::snapshot::SnapshotStore;
 use crate::types::state_machine::StateMachine;
 use crate::types::type_config::TypeConfig;
@@ -64,8 +64,6 @@ fn machine(snapshots: SnapshotStore) -> Machine {
         Arc::new(Waiting::new(0)),
         Arc::new(snapshots),
         counters,
-        crate::membership::versions::Versions::default(),
-        Default::default(),
         Default::default(),
     )
 }

@@ -9,7 +9,7 @@ use openraft::entry::RaftEntry;
 
 use super::{SnapshotData, SnapshotStore};
 use crate::fixture;
-use crate::log::Raft;
+use crate::raft::Raft;
 use crate::storage::log_store::delayed::Delay;
 use crate::types::type_config::{Snapshot, SnapshotMeta, StoredMembership, log_id, vote};
 

@@ -1,5 +1,5 @@
 use super::*;
-use crate::network::proto;
+use crate::transport::proto;
 use crate::types::type_config::log_id;
 
 const OURS: &str = "00000000-0000-0000-0000-000000000001";

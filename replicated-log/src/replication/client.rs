@@ -1,5 +1,6 @@
 //! What openraft sends to one peer.
 
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use futures_util::{Stream, StreamExt, stream};
@@ -12,15 +13,21 @@ use openraft::raft::{
     VoteResponse,
 };
 use openraft::{RaftNetworkFactory, RaftNetworkV2};
+use recurring::RecurringBy;
 use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
 use tonic::{Code, Status};
 
-use super::connections::Lane;
-use super::peers::Peers;
-use super::{commits, proto, screening, wire};
+use super::commits::{self, AwaitedCommits};
+use super::head_start::HeadStart;
 use crate::NodeId;
+use crate::controls::ControlStore;
+use crate::integrity::screening::{self, Screening};
+use crate::liveness::links::Links;
 use crate::status::counters::Event;
+use crate::storage::log_store::LogStore;
 use crate::storage::snapshot::{FRAME_BYTES, Image, SnapshotData};
+use crate::transport::{Lane, Transport, proto, wire};
 use crate::types::removed::REMOVED;
 use crate::types::type_config::{Node, Snapshot, TypeConfig, Vote, payload_bytes};
 
@@ -36,19 +43,84 @@ const SNAPSHOT_RETRY: Duration = Duration::from_secs(1);
 /// Chunks of a snapshot read ahead of the network.
 const CHUNKS_AHEAD: usize = 2;
 
-/// Makes clients for openraft.
-pub(crate) struct Factory {
-    peers: Peers,
-}
+/// Counts the snapshots that are being sent.
+#[derive(Default)]
+pub(crate) struct SnapshotsInFlight(Arc<()>);
 
-impl Factory {
-    pub(super) fn new(peers: Peers) -> Self {
-        Factory { peers }
+impl SnapshotsInFlight {
+    /// One counts until the result is dropped.
+    fn add(&self) -> Arc<()> {
+        Arc::clone(&self.0)
     }
 
+    pub(crate) fn any(&self) -> bool {
+        Arc::strong_count(&self.0) > 1
+    }
+}
+
+/// What the clients of one replica share.
+pub(crate) struct Sender {
+    transport: Transport,
+    store: LogStore,
+    links: Arc<Links>,
+    screening: Arc<Screening>,
+    /// An operator's choice of a leader travels with the transfer.
+    controls: ControlStore,
+    stop: CancellationToken,
+    /// Members that do not answer.
+    silent: Mutex<RecurringBy<NodeId>>,
+    pub(crate) head_start: Arc<HeadStart>,
+    pub(crate) awaited_commits: Arc<AwaitedCommits>,
+    pub(crate) snapshots: Arc<SnapshotsInFlight>,
+}
+
+impl Sender {
+    pub(crate) fn new(
+        transport: Transport,
+        store: LogStore,
+        links: Arc<Links>,
+        screening: Arc<Screening>,
+        controls: ControlStore,
+        stop: CancellationToken,
+    ) -> Self {
+        Sender {
+            transport,
+            store,
+            links,
+            screening,
+            controls,
+            stop,
+            silent: Mutex::default(),
+            head_start: Arc::default(),
+            awaited_commits: Arc::default(),
+            snapshots: Arc::default(),
+        }
+    }
+
+    /// A member has answered what was asked at `began`, or has not, for a reason. Says so when that goes on.
+    fn heard_from(&self, member: NodeId, address: &str, began: Instant, answer: Result<(), &str>) {
+        if answer.is_ok() {
+            self.links.replied(member);
+        }
+        let mut silent = self.silent.lock().unwrap_or_else(PoisonError::into_inner);
+        match answer {
+            Ok(()) if silent.is_over(&member) => tracing::info!(member, address, "the member responds again"),
+            Ok(()) => {}
+            Err(reason) if silent.is_due(&member, began) => {
+                tracing::warn!(member, address, reason, "a member does not respond");
+            }
+            Err(_) => {}
+        }
+    }
+}
+
+/// Makes clients for openraft.
+pub(crate) struct Factory(pub(crate) Arc<Sender>);
+
+impl Factory {
     fn client(&self, target: NodeId, node: &Node, lane: Lane) -> Client {
         Client {
-            peers: self.peers.clone(),
+            sender: Arc::clone(&self.0),
             target,
             address: node.addr.clone(),
             lane,
@@ -74,7 +146,7 @@ impl RaftNetworkFactory<TypeConfig> for Factory {
 
 /// Sends to one peer.
 pub(crate) struct Client {
-    peers: Peers,
+    sender: Arc<Sender>,
     target: NodeId,
     /// Where the membership had it when this was made.
     address: String,
@@ -85,14 +157,14 @@ pub(crate) struct Client {
 impl Client {
     /// The core keeps its clients when only the address of a member changes.
     fn address(&self) -> String {
-        let now = self.peers.address_of(self.target);
+        let now = self.sender.transport.address_of(self.target);
         now.unwrap_or_else(|| self.address.clone())
     }
 
     fn timeout(&self, action: RPCTypes, timeout: Duration) -> Timeout<TypeConfig> {
         Timeout {
             action,
-            id: self.peers.node_id(),
+            id: self.sender.transport.node_id(),
             target: self.target,
             timeout,
         }
@@ -111,7 +183,7 @@ impl Client {
             Ok(Err(status)) => Err(status.message()),
             Err(_) => Err("request timed out"),
         };
-        self.peers.heard_from(self.target, &self.address(), began, heard);
+        self.sender.heard_from(self.target, &self.address(), began, heard);
         match answer {
             Ok(answer) => answer.map_err(|status| rpc_error(&status)),
             Err(_) => Err(self.timeout(action, limit).into()),
@@ -128,8 +200,8 @@ impl Client {
             // A majority has agreed to every campaign before it begins, by a poll or a pre-vote. openraft's lease on the former leader
             // lasts for seconds, and must not hold it up.
             let message = wire::vote_request(request, !pre_vote);
-            let message = self.peers.sign(message, self.target)?;
-            let mut client = self.peers.client(&self.address(), Lane::Control)?;
+            let message = self.sender.transport.sign(message, self.target)?;
+            let mut client = self.sender.transport.client(&self.address(), Lane::Control)?;
             let reply = if pre_vote {
                 client.pre_vote(message).await?
             } else {
@@ -139,9 +211,9 @@ impl Client {
         };
         let response = self.bounded(RPCTypes::Vote, option.hard_ttl(), call).await?;
         if !pre_vote && response.vote_granted {
-            let shared = response.last_log_id.filter(|last| self.peers.store().contains(*last));
-            self.peers
-                .head_start()
+            let shared = response.last_log_id.filter(|last| self.sender.store.contains(*last));
+            self.sender
+                .head_start
                 .granted(self.target, request.vote.leader_id.term, shared);
         }
         Ok(response)
@@ -152,23 +224,21 @@ impl Client {
         &self,
         requests: impl Stream<Item = AppendEntriesRequest<TypeConfig>> + Send + Unpin + 'static,
     ) -> Result<Replies<'static>, RPCError<TypeConfig>> {
-        let (peers, target) = (self.peers.clone(), self.target);
-        let requests = requests.inspect(move |request| {
-            peers
-                .links()
-                .sending(target, request.entries.iter().map(payload_bytes).sum())
-        });
-        let awaited = self.peers.awaited_commits().of(target);
-        let mut encode = screening::append_encoder(self.peers.clone(), target);
+        let (links, target) = (Arc::clone(&self.sender.links), self.target);
+        let requests =
+            requests.inspect(move |request| links.sending(target, request.entries.iter().map(payload_bytes).sum()));
+        let awaited = self.sender.awaited_commits.of(target);
+        let mut encode = Arc::clone(&self.sender.screening).append_encoder(target);
         // An entry that cannot be encoded was damaged in memory. A restart reads it from the disk.
-        let store = self.peers.store().clone();
+        let store = self.sender.store.clone();
         let messages = commits::piggybacked(requests, awaited, |request| request.entries.is_empty())
             .map(move |request| encode(&request).inspect_err(|error| store.fail(error.message().into())))
             .take_while(|message| std::future::ready(message.is_ok()));
         let messages = messages.filter_map(|message| std::future::ready(message.ok()));
         let call = async {
-            let messages = self.peers.sign(messages, self.target)?;
-            self.peers
+            let messages = self.sender.transport.sign(messages, self.target)?;
+            self.sender
+                .transport
                 .client(&self.address(), self.lane)?
                 .append_stream(messages)
                 .await
@@ -177,10 +247,10 @@ impl Client {
             .bounded(RPCTypes::AppendEntries, OPEN_TIMEOUT, call)
             .await?
             .into_inner();
-        let peers = self.peers.clone();
+        let screening = Arc::clone(&self.sender.screening);
         Ok(Box::pin(replies.map(move |reply| {
             reply
-                .and_then(|reply| screening::append_reply(&peers, target, reply))
+                .and_then(|reply| screening.append_reply(target, reply))
                 .map_err(|status| rpc_error(&status))
         })))
     }
@@ -208,10 +278,15 @@ impl RaftNetworkV2<TypeConfig> for Client {
         option: RPCOption,
     ) -> Result<AppendResult<TypeConfig>, RPCError<TypeConfig>> {
         let call = async {
-            let mut encode = screening::append_encoder(self.peers.clone(), self.target);
-            let message = self.peers.sign(encode(&request)?, self.target)?;
-            let reply = self.peers.client(&self.address(), self.lane)?.append(message).await?;
-            screening::append_reply(&self.peers, self.target, reply.into_inner())
+            let mut encode = Arc::clone(&self.sender.screening).append_encoder(self.target);
+            let message = self.sender.transport.sign(encode(&request)?, self.target)?;
+            let reply = self
+                .sender
+                .transport
+                .client(&self.address(), self.lane)?
+                .append(message)
+                .await?;
+            self.sender.screening.append_reply(self.target, reply.into_inner())
         };
         self.bounded(RPCTypes::AppendEntries, option.hard_ttl(), call).await
     }
@@ -226,12 +301,13 @@ impl RaftNetworkV2<TypeConfig> for Client {
     {
         Box::pin(async move {
             if self.target == REMOVED {
-                self.peers.stopped_within(REMOVED_PAUSE).await;
+                // The stop and the timeout are the same here.
+                drop(tokio::time::timeout(REMOVED_PAUSE, self.sender.stop.cancelled()).await);
                 // openraft retries at once, and would spin between the stop and its own shutdown.
                 tokio::time::sleep(Duration::from_millis(1)).await;
                 return Err(Unreachable::new(&AnyError::error("placeholder for removed members")).into());
             }
-            let (head_start, is_heartbeat) = (self.peers.head_start(), self.lane == Lane::Control);
+            let (head_start, is_heartbeat) = (&self.sender.head_start, self.lane == Lane::Control);
             let mut first = None;
             if is_heartbeat || head_start.knows_log_of(self.target) {
                 let Some(request) = input.next().await else {
@@ -281,7 +357,7 @@ impl RaftNetworkV2<TypeConfig> for Client {
             return Err(cancel.await.into());
         }
         let mut cancel = std::pin::pin!(cancel);
-        if self.peers.guard().is_snapshot_suspect() || self.peers.links().is_stalled(self.target) {
+        if self.sender.screening.guard.is_snapshot_suspect() || self.sender.links.is_stalled(self.target) {
             return Err(match tokio::time::timeout(SNAPSHOT_RETRY, &mut cancel).await {
                 Ok(closed) => closed.into(),
                 Err(_) => Unreachable::new(&AnyError::error(
@@ -292,12 +368,12 @@ impl RaftNetworkV2<TypeConfig> for Client {
         }
         let log_index = snapshot.meta.last_log_id.map(|last| last.index);
         tracing::info!(
-            node_id = self.peers.node_id(),
+            node_id = self.sender.transport.node_id(),
             target_node = self.target,
             log_index,
             "sending a snapshot"
         );
-        let _in_flight = self.peers.sending_snapshot();
+        let _in_flight = self.sender.snapshots.add();
         let image = snapshot.snapshot.image;
         let call = async {
             let image_bytes = image.len().map_err(|error| Status::internal(error.to_string()))?;
@@ -305,15 +381,19 @@ impl RaftNetworkV2<TypeConfig> for Client {
                 vote: Some(wire::vote(&vote)),
                 image_bytes,
             };
-            let message = self.peers.sign(snapshot_chunks(header, image), self.target)?;
+            let message = self
+                .sender
+                .transport
+                .sign(snapshot_chunks(header, image), self.target)?;
             let reply = self
-                .peers
+                .sender
+                .transport
                 .client(&self.address(), Lane::Snapshots)?
                 .install_snapshot(message)
                 .await
                 .inspect_err(|status| {
                     if status.code() == Code::DataLoss {
-                        self.peers.guard().suspect_snapshot()
+                        self.sender.screening.guard.suspect_snapshot()
                     }
                 })?;
             let theirs = wire::parse_vote(reply.into_inner().vote)?;
@@ -323,7 +403,7 @@ impl RaftNetworkV2<TypeConfig> for Client {
             biased;
             sent = self.bounded(RPCTypes::InstallSnapshot, option.hard_ttl(), call) => {
                 let higher = sent?;
-                self.peers.store().counters().count(Event::SnapshotsSent);
+                self.sender.store.counters().count(Event::SnapshotsSent);
                 Ok(SnapshotResponse::new(higher))
             }
             closed = cancel => Err(closed.into()),
@@ -341,10 +421,11 @@ impl RaftNetworkV2<TypeConfig> for Client {
                 to_node: *request.to_node_id(),
                 last_log_id: request.last_log_id().map(wire::log_id),
                 nomination: None,
-                chosen: self.peers.controls().read(|controls| controls.transfer),
+                chosen: self.sender.controls.read(|controls| controls.transfer),
             };
-            let message = self.peers.sign(message, self.target)?;
-            self.peers
+            let message = self.sender.transport.sign(message, self.target)?;
+            self.sender
+                .transport
                 .client(&self.address(), Lane::Control)?
                 .transfer_leader(message)
                 .await

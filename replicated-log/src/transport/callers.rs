@@ -24,12 +24,12 @@ impl Call {
     }
 }
 
-/// The last call from each Raft address.
-#[derive(Default)]
+/// The last call from each Raft address. Clones share them.
+#[derive(Clone, Default)]
 pub(crate) struct Callers(watch::Sender<BTreeMap<String, Call>>);
 
 impl Callers {
-    pub(crate) fn record(&self, address: &str, cluster: Option<ClusterId>) {
+    pub(super) fn record(&self, address: &str, cluster: Option<ClusterId>) {
         self.0.send_modify(|callers| {
             callers.retain(|known, call| call.is_recent() && known != address);
             if callers.len() < CALLERS_MAX {
@@ -47,7 +47,7 @@ impl Callers {
     }
 
     /// Returns once there is one.
-    pub(super) async fn any(&self) {
+    pub(crate) async fn any(&self) {
         let has_recent = |callers: &BTreeMap<_, Call>| callers.values().any(Call::is_recent);
         // The sender outlives this call.
         drop(self.0.subscribe().wait_for(has_recent).await);

@@ -1,20 +1,23 @@
 //! Receives snapshots from the leader.
 
 use std::io::Write;
+use std::sync::Arc;
 
 use tokio::sync::{Mutex, watch};
 use tonic::{Status, Streaming};
 
-use super::peer_service::unavailable;
-use super::proto::snapshot_chunk::Part;
-use super::server::Context;
-use super::{proto, screening, wire};
+use super::follower::Follower;
 use crate::status::counters::Event;
-use crate::storage::snapshot::{Image, ImageWriter, SnapshotData};
+use crate::storage::snapshot::{Image, ImageWriter, SnapshotData, SnapshotStore};
+use crate::transport::proto::snapshot_chunk::Part;
+use crate::transport::{proto, unavailable, wire};
+use crate::types::erased::ViewFormat;
 use crate::types::type_config::Vote;
 
-pub(super) struct SnapshotReceiver {
-    context: Context,
+pub(crate) struct SnapshotReceiver {
+    follower: Arc<Follower>,
+    snapshots: Arc<SnapshotStore>,
+    format: ViewFormat,
     /// One snapshot is received at a time.
     receiving: Mutex<()>,
     /// Changes with each snapshot that begins, which ends the one before: that may be on a connection that is dead.
@@ -33,31 +36,33 @@ async fn next_chunk(
 }
 
 impl SnapshotReceiver {
-    pub(super) fn new(context: Context) -> Self {
+    pub(crate) fn new(follower: Arc<Follower>, snapshots: Arc<SnapshotStore>, format: ViewFormat) -> Self {
         SnapshotReceiver {
-            context,
+            follower,
+            snapshots,
+            format,
             receiving: Mutex::default(),
             transfers: watch::Sender::default(),
         }
     }
 
     /// Receives a snapshot and installs it.
-    pub(super) async fn take(&self, chunks: Streaming<proto::SnapshotChunk>) -> Result<proto::SnapshotReply, Status> {
+    pub(crate) async fn take(&self, chunks: Streaming<proto::SnapshotChunk>) -> Result<proto::SnapshotReply, Status> {
         self.transfers.send_replace(());
         let next_transfer = self.transfers.subscribe();
         let _alone = self.receiving.lock().await;
         let (vote, image) = self
             .receive(chunks, next_transfer)
             .await
-            .inspect_err(|_| self.context.store.counters().count(Event::SnapshotsRefused))?;
+            .inspect_err(|_| self.follower.counters.count(Event::SnapshotsRefused))?;
         let received = image.clone();
         let installed = self.install(vote, image).await;
         // If it was not taken over, its file is in nobody's use.
         if let Err(error) = received.discard_if_partial() {
-            tracing::warn!(node_id = self.context.config.node_id, %error, "cannot remove an unused snapshot");
+            tracing::warn!(node_id = *self.follower.raft.node_id(), %error, "cannot remove an unused snapshot");
         }
         if installed.is_err() {
-            self.context.store.counters().count(Event::SnapshotsRefused);
+            self.follower.counters.count(Event::SnapshotsRefused);
         }
         installed
     }
@@ -76,20 +81,19 @@ impl SnapshotReceiver {
             _ => return Err(Status::invalid_argument("the snapshot does not start with its header")),
         };
         let vote = wire::parse_vote(header.vote)?;
-        let mut writer: ImageWriter = self.context.snapshots.create().map_err(unavailable)?;
+        let mut writer: ImageWriter = self.snapshots.create().map_err(unavailable)?;
         while let Some(chunk) = next_chunk(&mut chunks, &mut next_transfer).await? {
-            self.context.peers.contact().heard();
+            self.follower.monitor.contact().heard();
             let Some(Part::Bytes(bytes)) = chunk.part else {
                 return Err(Status::invalid_argument("a snapshot chunk is empty"));
             };
-            let written = self.context.snapshots.off_the_runtime(move || {
+            let written = self.snapshots.off_the_runtime(move || {
                 writer.write_all(&bytes)?;
                 Ok(writer)
             });
             writer = written.await.map_err(unavailable)?;
         }
         let image = self
-            .context
             .snapshots
             .off_the_runtime(move || writer.finish())
             .await
@@ -108,14 +112,16 @@ impl SnapshotReceiver {
 
     /// Checks and decodes the image, then lets openraft take it over.
     async fn install(&self, vote: Vote, image: Image) -> Result<proto::SnapshotReply, Status> {
-        let (read, format) = (image.clone(), self.context.format);
+        let (read, format) = (image.clone(), self.format);
         let read = self
-            .context
             .snapshots
             .off_the_runtime(move || Ok((read.read_view(format.read)?, read.read_history()?)))
             .await;
         let ((meta, view), history) = read.map_err(|error| Status::data_loss(format!("the snapshot: {error}")))?;
-        screening::leader(&self.context.peers, vote, Some(history), meta.last_log_id.into_iter())?;
+        let yields_to = |sender| self.follower.yields_to(sender);
+        self.follower
+            .screening
+            .leader(vote, Some(history), meta.last_log_id.into_iter(), yields_to)?;
         let snapshot = openraft::Snapshot {
             meta,
             snapshot: SnapshotData {
@@ -124,7 +130,7 @@ impl SnapshotReceiver {
             },
         };
         let response = self
-            .context
+            .follower
             .raft
             .install_full_snapshot(vote, snapshot)
             .await

@@ -15,9 +15,10 @@ use tokio::sync::{Mutex, watch};
 
 use crate::NodeId;
 use crate::config::ReplicaConfig;
-use crate::network::proto::{Controls, Event, Switch};
 use crate::storage::directory::Directory;
 use crate::storage::log_store::codec::{decode_value, encode_value};
+use crate::transport::proto::{ControlRequest, Controls, Event, ProbeReply, Switch};
+use crate::transport::{Gossip, Teller, unavailable};
 
 /// Beside the log's directory, so that a repair keeps it.
 const FILE: &str = "controls";
@@ -176,6 +177,20 @@ impl ControlStore {
         }
     }
 
+    /// Adds an automatic action of this member to what `mesoraft autopilot` shows.
+    pub(crate) fn record_action(&self, now_micros: u64, action: &str, reason: &str) {
+        self.update(|controls| controls.record(now_micros, self.0.node_id, action, reason));
+    }
+
+    /// Serves an operator's request: the decision in it, if there is one, is durable when this returns.
+    pub(crate) async fn accept(&self, request: ControlRequest) -> Result<(), tonic::Status> {
+        if request.controls.is_some() {
+            self.merge(request.controls);
+            self.flush().await.map_err(unavailable)?;
+        }
+        Ok(())
+    }
+
     /// Why no repair may begin.
     pub(crate) fn allows_repair(&self) -> Result<(), &'static str> {
         match self.read(Controls::is_paused) {
@@ -223,6 +238,21 @@ impl ControlStore {
                 return events;
             }
         }
+    }
+}
+
+impl Gossip for ControlStore {
+    fn teller(self: Arc<Self>) -> Teller {
+        let mut controls = self.watch();
+        controls.mark_changed();
+        Box::new(move |_, reply| {
+            let controls = controls.peek_and_update();
+            reply.controls = controls.has_changed().then(|| controls.clone());
+        })
+    }
+
+    fn hear(&self, _member: NodeId, reply: &mut ProbeReply) {
+        self.merge(reply.controls.take());
     }
 }
 

@@ -19,10 +19,10 @@ const LINGER: Duration = Duration::from_millis(1);
 
 /// For each follower, the signal that a command it relayed is committed.
 #[derive(Default)]
-pub(super) struct AwaitedCommits(Mutex<BTreeMap<NodeId, Arc<Notify>>>);
+pub(crate) struct AwaitedCommits(Mutex<BTreeMap<NodeId, Arc<Notify>>>);
 
 impl AwaitedCommits {
-    pub(super) fn of(&self, follower: NodeId) -> Arc<Notify> {
+    pub(crate) fn of(&self, follower: NodeId) -> Arc<Notify> {
         let mut signals = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         Arc::clone(signals.entry(follower).or_default())
     }

@@ -12,7 +12,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Code, Status};
 
 use super::proto::TunnelPiece;
-use super::{Lane, Peers, reason};
+use super::{Lane, Transport, reason};
 use crate::NodeId;
 
 /// Messages that wait for the connection, in each direction.
@@ -22,7 +22,7 @@ const TUNNELS_QUEUED: usize = 1024;
 /// Longer messages are split, so that their size has no limit and tunnels share a connection fairly.
 const PIECE_BYTES: usize = 256 << 10;
 
-type Pieces = BoxStream<'static, Result<TunnelPiece, Status>>;
+type Pieces = super::Replies<TunnelPiece>;
 
 /// One end of a tunnel. Dropping it closes the tunnel.
 #[non_exhaustive]
@@ -41,18 +41,45 @@ impl fmt::Debug for Tunnel {
     }
 }
 
-/// The tunnels that others have opened to this replica.
+/// Opens tunnels, and queues those that others have opened to this replica.
 #[derive(Clone)]
-pub(crate) struct Backlog {
+pub(crate) struct Tunnels {
+    transport: Transport,
     opened: mpsc::Sender<Tunnel>,
     waiting: Arc<Mutex<mpsc::Receiver<Tunnel>>>,
 }
 
-impl Backlog {
-    pub(super) fn new() -> Backlog {
+impl Tunnels {
+    pub(crate) fn new(transport: Transport) -> Tunnels {
         let (opened, waiting) = mpsc::channel(TUNNELS_QUEUED);
         let waiting = Arc::new(Mutex::new(waiting));
-        Backlog { opened, waiting }
+        Tunnels {
+            transport,
+            opened,
+            waiting,
+        }
+    }
+
+    /// See [`ReplicatedLog::open_tunnel`](crate::ReplicatedLog::open_tunnel).
+    pub(crate) fn open(&self, peer: NodeId) -> Tunnel {
+        let tunnels = self.clone();
+        let (outgoing, messages) = mpsc::channel(MESSAGES_QUEUED);
+        let pieces: BoxFuture<'static, Result<Pieces, Status>> = Box::pin(async move {
+            let transport = &tunnels.transport;
+            if peer == transport.node_id() {
+                return tunnels.answer(peer, split(messages).map(Ok));
+            }
+            let address = transport.address_of(peer);
+            let address = address.ok_or_else(|| Status::unavailable("the replica has no address"))?;
+            let request = transport.sign(split(messages), peer)?;
+            let response = transport.client(&address, Lane::Tunnels)?.tunnel(request).await?;
+            Ok(response.into_inner().boxed())
+        });
+        Tunnel {
+            peer,
+            outgoing,
+            incoming: join(pieces.try_flatten_stream()),
+        }
     }
 
     pub(crate) async fn accept(&self) -> Tunnel {
@@ -64,7 +91,7 @@ impl Backlog {
     }
 
     /// Queues the far end of a tunnel from `peer`, and returns what that end sends.
-    pub(super) fn answer(
+    pub(crate) fn answer(
         &self,
         peer: NodeId,
         pieces: impl Stream<Item = Result<TunnelPiece, Status>> + Send + 'static,
@@ -79,26 +106,6 @@ impl Backlog {
             Ok(()) => Ok(split(messages).map(Ok).boxed()),
             Err(_) => Err(Status::resource_exhausted("too many tunnels wait to be accepted")),
         }
-    }
-}
-
-/// See [`ReplicatedLog::open_tunnel`](crate::ReplicatedLog::open_tunnel).
-pub(crate) fn open(peers: Peers, peer: NodeId) -> Tunnel {
-    let (outgoing, messages) = mpsc::channel(MESSAGES_QUEUED);
-    let pieces: BoxFuture<'static, Result<Pieces, Status>> = Box::pin(async move {
-        if peer == peers.node_id() {
-            return peers.tunnels().answer(peer, split(messages).map(Ok));
-        }
-        let address = peers.address_of(peer);
-        let address = address.ok_or_else(|| Status::unavailable("the replica has no address"))?;
-        let request = peers.sign(split(messages), peer)?;
-        let response = peers.client(&address, Lane::Tunnels)?.tunnel(request).await?;
-        Ok(response.into_inner().boxed())
-    });
-    Tunnel {
-        peer,
-        outgoing,
-        incoming: join(pieces.try_flatten_stream()),
     }
 }
 

@@ -1,32 +1,28 @@
-//! Talking to peers: gRPC over the network seam.
+//! Moves messages between replicas: gRPC over the network seam. It knows no subject.
 //!
-//! `connections` keeps the connections to other replicas, `peers` and `client` (for openraft) send on them, `server` accepts
-//! theirs, `peer_service` and `admin_service` answer, `wire` converts, `identity` refuses replicas of other clusters,
-//! `closable` lets a stopped replica's connections break at once. Nothing here decides about the log.
+//! [`Transport`] finds a member, and signs a call to it. `connections` keeps the connections, and `closable` lets those of a stopped
+//! replica break at once. `server` accepts the others' connections, and the [`Gate`] rejects calls that are not meant for this
+//! replica. `wire` converts messages. A subject takes part in all calls as a [`Screen`], and in the probes as [`Gossip`].
 
 use std::time::Duration;
 
 mod address_book;
-mod admin_service;
+pub(crate) mod callers;
 mod checksummed;
-mod client;
 mod closable;
-mod commits;
 mod connections;
-mod head_start;
-mod identity;
-mod peer_service;
-mod peers;
-mod screening;
+mod gate;
+mod hooks;
+pub(crate) mod identity;
+mod outbound;
 pub(crate) mod server;
-mod snapshot_receiver;
 pub(crate) mod tunnel;
 pub(crate) mod wire;
 
 pub(crate) use self::connections::{Connections, Lane};
-pub(crate) use self::identity::Refusals;
-pub(crate) use self::peer_service::unavailable;
-pub(crate) use self::peers::{PeerError, Peers};
+pub(crate) use self::gate::Gate;
+pub(crate) use self::hooks::{Gossip, Screen, Teller};
+pub(crate) use self::outbound::{PeerError, Transport, bounded};
 pub(crate) use self::wire::parse_log_id;
 
 /// The generated messages and services.
@@ -43,7 +39,7 @@ pub(crate) mod proto {
 }
 
 /// Bytes of one message at most: an entry of one maximal command and some room, or many small ones of 1 MiB together.
-const MESSAGE_BYTES_MAX: usize = 16 << 20;
+pub(crate) const MESSAGE_BYTES_MAX: usize = 16 << 20;
 
 /// The innermost cause: tonic's own words for a broken connection say only that it broke.
 pub(crate) fn reason(status: &tonic::Status) -> String {
@@ -53,6 +49,14 @@ pub(crate) fn reason(status: &tonic::Status) -> String {
         .last()
         .map_or_else(|| status.message().to_owned(), ToString::to_string)
 }
+
+/// The response to a call that may succeed later, or at another replica.
+pub(crate) fn unavailable(error: impl std::fmt::Display) -> tonic::Status {
+    tonic::Status::unavailable(error.to_string())
+}
+
+/// The responses of a streaming call.
+pub(crate) type Replies<T> = futures_util::stream::BoxStream<'static, Result<T, tonic::Status>>;
 
 /// Metadata of a refused operator's call: where the leader is, as `host:port`.
 pub(crate) const LEADER_ADDRESS: &str = "leader-address";

@@ -48,7 +48,7 @@ fn missing(field: &str) -> Status {
     Status::invalid_argument(format!("the message has no {field}"))
 }
 
-pub(super) fn vote_request(request: &VoteRequest<TypeConfig>, overrides_lease: bool) -> proto::VoteRequest {
+pub(crate) fn vote_request(request: &VoteRequest<TypeConfig>, overrides_lease: bool) -> proto::VoteRequest {
     proto::VoteRequest {
         vote: Some(vote(&request.vote)),
         last_log_id: request.last_log_id.as_ref().map(log_id),
@@ -56,14 +56,14 @@ pub(super) fn vote_request(request: &VoteRequest<TypeConfig>, overrides_lease: b
     }
 }
 
-pub(super) fn parse_vote_request(request: proto::VoteRequest) -> Result<VoteRequest<TypeConfig>, Status> {
+pub(crate) fn parse_vote_request(request: proto::VoteRequest) -> Result<VoteRequest<TypeConfig>, Status> {
     Ok(VoteRequest::new(
         parse_vote(request.vote)?,
         request.last_log_id.map(parse_log_id),
     ))
 }
 
-pub(super) fn vote_reply(response: &VoteResponse<TypeConfig>) -> proto::VoteReply {
+pub(crate) fn vote_reply(response: &VoteResponse<TypeConfig>) -> proto::VoteReply {
     proto::VoteReply {
         vote: Some(vote(&response.vote)),
         granted: response.vote_granted,
@@ -71,7 +71,7 @@ pub(super) fn vote_reply(response: &VoteResponse<TypeConfig>) -> proto::VoteRepl
     }
 }
 
-pub(super) fn parse_vote_reply(reply: proto::VoteReply) -> Result<VoteResponse<TypeConfig>, Status> {
+pub(crate) fn parse_vote_reply(reply: proto::VoteReply) -> Result<VoteResponse<TypeConfig>, Status> {
     Ok(VoteResponse::new(
         parse_vote(reply.vote)?,
         reply.last_log_id.map(parse_log_id),
@@ -79,7 +79,7 @@ pub(super) fn parse_vote_reply(reply: proto::VoteReply) -> Result<VoteResponse<T
     ))
 }
 
-pub(super) fn append_request(request: &AppendEntriesRequest<TypeConfig>) -> Result<proto::AppendRequest, Status> {
+pub(crate) fn append_request(request: &AppendEntriesRequest<TypeConfig>) -> Result<proto::AppendRequest, Status> {
     let entries = request.entries.iter().map(|entry| {
         let mut bytes = Vec::with_capacity(payload_bytes(entry) + 64);
         encode_entry(entry, &mut bytes).map_err(|error| Status::internal(error.to_string()))?;
@@ -95,7 +95,7 @@ pub(super) fn append_request(request: &AppendEntriesRequest<TypeConfig>) -> Resu
     })
 }
 
-pub(super) fn parse_append_request(request: proto::AppendRequest) -> Result<AppendEntriesRequest<TypeConfig>, Status> {
+pub(crate) fn parse_append_request(request: proto::AppendRequest) -> Result<AppendEntriesRequest<TypeConfig>, Status> {
     let entries = request
         .entries
         .into_iter()
@@ -119,7 +119,7 @@ pub(super) fn parse_append_request(request: proto::AppendRequest) -> Result<Appe
     })
 }
 
-pub(super) fn append_reply(result: &AppendResult<TypeConfig>) -> proto::AppendReply {
+pub(crate) fn append_reply(result: &AppendResult<TypeConfig>) -> proto::AppendReply {
     use proto::append_reply::Result as Reply;
     proto::AppendReply {
         result: Some(match result {
@@ -135,7 +135,7 @@ pub(super) fn append_reply(result: &AppendResult<TypeConfig>) -> proto::AppendRe
     }
 }
 
-pub(super) fn parse_append_reply(reply: proto::AppendReply) -> Result<AppendResult<TypeConfig>, Status> {
+pub(crate) fn parse_append_reply(reply: proto::AppendReply) -> Result<AppendResult<TypeConfig>, Status> {
     use proto::append_reply::Result as Reply;
     Ok(match reply.result.ok_or_else(|| missing("result"))? {
         Reply::Matched(matched) => Ok(matched.log_id.map(parse_log_id)),

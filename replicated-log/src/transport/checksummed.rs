@@ -84,7 +84,7 @@ fn open<D: Message + Default>(mut bytes: Bytes, is_sealed: &mut bool) -> Result<
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::network::proto::RelayRequest;
+    use crate::transport::proto::RelayRequest;
 
     #[test]
     fn no_flipped_bit_changes_a_message_and_earlier_releases_interoperate() {

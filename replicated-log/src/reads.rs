@@ -19,8 +19,10 @@
 //! voters noted here or by those just before them, and any quorum of the former shares a member with any of the latter:
 //! they differ by one voter, or by a joint step.
 //!
-//! openraft's own confirmation (`ReadPolicy::ReadIndex`) is not used. It counts replies to appends, and `network::head_start` makes
+//! openraft's own confirmation (`ReadPolicy::ReadIndex`) is not used. It counts replies to appends, and `replication::head_start` makes
 //! some of those up. `tests/replicas/stale_read.rs` checks that a late reply confirms nothing.
+
+pub(crate) mod calls;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -36,9 +38,11 @@ use tokio::task::JoinSet;
 use crate::NodeId;
 use crate::config::ReplicaConfig;
 use crate::error::ReadError;
-use crate::log::Raft;
-use crate::network::Peers;
+use crate::liveness::links::Links;
+use crate::raft::Raft;
 use crate::status::Status;
+use crate::storage::log_store::LogStore;
+use crate::transport::Transport;
 use crate::types::type_config::{LogId, Membership, StoredMembership, TypeConfig, Vote};
 
 /// Reads that wait for the next round at most; whoever comes later waits to be let in.
@@ -73,13 +77,17 @@ impl ReadIndex {
 pub(crate) fn read_index(
     config: &ReplicaConfig,
     raft: Raft,
-    peers: Peers,
+    transport: Transport,
+    links: Arc<Links>,
+    store: LogStore,
     status: watch::Receiver<Status>,
 ) -> (ReadIndex, impl Future<Output = ()> + use<>) {
     let (sender, queue) = mpsc::channel(READS_MAX);
     let rounds = Rounds {
         raft,
-        peers,
+        transport,
+        links,
+        store,
         status,
         limit_min: config.timers.election_max * ROUND_ELECTIONS,
         limit_max: config.read_timeout,
@@ -91,7 +99,9 @@ pub(crate) fn read_index(
 #[derive(Clone)]
 struct Rounds {
     raft: Raft,
-    peers: Peers,
+    transport: Transport,
+    links: Arc<Links>,
+    store: LogStore,
     status: watch::Receiver<Status>,
     limit_min: Duration,
     limit_max: Duration,
@@ -141,7 +151,7 @@ impl Rounds {
     }
 
     async fn round(&self) -> Answer {
-        let limit = (self.limit_min + 6 * self.peers.step_time()).min(self.limit_max);
+        let limit = (self.limit_min + 6 * self.links.step_time(self.store.disk_speed())).min(self.limit_max);
         let confirmed = tokio::time::timeout(limit, async {
             let lead = self.lead().await?;
             self.confirm(&lead).await?;
@@ -156,7 +166,7 @@ impl Rounds {
 
     /// Step 1.
     async fn lead(&self) -> Result<Lead, ReadError> {
-        let node_id = self.peers.node_id();
+        let node_id = self.transport.node_id();
         loop {
             let standing = self.raft.with_raft_state(move |state| standing(node_id, state)).await;
             match standing {
@@ -186,8 +196,8 @@ impl Rounds {
     /// Step 2. A leader alone is its own quorum and asks nobody.
     async fn confirm(&self, lead: &Lead) -> Result<(), ReadError> {
         let membership = lead.membership.membership();
-        let mut confirmed = BTreeSet::from([self.peers.node_id()]);
-        let others = membership.voter_ids().filter(|id| *id != self.peers.node_id());
+        let mut confirmed = BTreeSet::from([self.transport.node_id()]);
+        let others = membership.voter_ids().filter(|id| *id != self.transport.node_id());
         let mut questions: FuturesUnordered<_> = others
             .filter_map(|id| Some(self.holds_to(id, &membership.get_node(&id)?.addr, lead.vote)))
             .collect();
@@ -205,7 +215,7 @@ impl Rounds {
     /// Asks a voter until it says that it has stored this vote; `None` when it has stored a later one.
     async fn holds_to(&self, voter: NodeId, address: &str, vote: Vote) -> Option<NodeId> {
         loop {
-            match self.peers.stored_vote(voter, address, self.limit_max).await {
+            match calls::ask_stored_vote(&self.transport, voter, address, self.limit_max).await {
                 // Whether it knows that the candidate has won does not matter.
                 Ok(Some(stored)) if stored.leader_id == vote.leader_id => return Some(voter),
                 Ok(Some(stored)) if stored.leader_id.term > vote.leader_id.term => return None,
