@@ -11,6 +11,7 @@
 //! * an agent's used resources are the sum over its executors and its tasks that have not ended;
 //! * an agent's total holds its reservations and volumes, and the same quantities as without them;
 //! * an operation belongs to an admitted or unreachable agent, and so do a deactivation and a resource provider;
+//! * an extension belongs to a known entity;
 //! * no agent is admitted whose machine is down;
 //! * a quota has a valid top-level role and guarantees within its limits, a weight is positive;
 //! * bounded lists stay within their bounds, ids never repeat, the clock never runs backwards.
@@ -22,6 +23,7 @@ mod cluster;
 mod deactivation;
 mod difference;
 mod executor;
+mod extension;
 mod framework;
 mod history;
 mod identities;
@@ -43,6 +45,7 @@ mod scheduler;
 mod settings;
 mod snapshot;
 mod store;
+mod table;
 mod task;
 #[cfg(test)]
 pub(crate) mod tests;
@@ -74,7 +77,10 @@ pub use settings::{ClusterSettings, HistoryLimits, LocalDomain};
 pub use snapshot::{Contents, SnapshotError};
 pub use task::{GroupLaunch, KillRequest, Launch, STATUSES_PER_TASK_MAX, Task, TaskUser, is_terminal, uuid_bytes};
 
+use self::extension::{Entity, Extension};
+use self::table::{Agents, Histories, Table};
 use crate::command::UuidBytes;
+use crate::encoded::Decoded;
 use crate::ids::{AgentId, FrameworkId, TaskId};
 use crate::version::ClusterVersion;
 
@@ -98,51 +104,51 @@ pub struct Position {
     pub index: u64,
 }
 
-/// The whole replicated state.
+/// The whole replicated state. Records are in tables, except for the cluster's and the ZooKeeper store's.
 #[derive(Clone, Debug, Default)]
 pub struct Registry {
     cluster: Arc<Cluster>,
-    frameworks: OrdMap<FrameworkId, Arc<Framework>>,
+    frameworks: Table<OrdMap<FrameworkId, Arc<Framework>>>,
     /// Of frameworks that have subscribed through a relay, or more than once.
-    schedulers: OrdMap<FrameworkId, scheduler::Scheduler>,
-    completed_frameworks: Ring<FrameworkId, CompletedFramework>,
-    agents: OrdMap<AgentId, Arc<Agent>>,
+    schedulers: Table<OrdMap<FrameworkId, scheduler::Scheduler>>,
+    completed_frameworks: Table<Ring<FrameworkId, CompletedFramework>>,
+    agents: Table<Agents>,
     /// Index of `agents`; two may claim one address until the older one is removed.
     agents_by_pid: OrdSet<(Arc<str>, AgentId)>,
-    unreachable_agents: Ring<AgentId, UnreachableAgent>,
-    gone_agents: Ring<AgentId, GoneAgent>,
+    unreachable_agents: Table<Ring<AgentId, UnreachableAgent>>,
+    gone_agents: Table<Ring<AgentId, GoneAgent>>,
     /// Live tasks: on admitted agents, ended ones until their framework acknowledged.
-    tasks: live_tasks::LiveTasks,
+    tasks: Table<live_tasks::LiveTasks>,
     /// Unreachable and completed tasks of known and completed frameworks.
-    histories: OrdMap<FrameworkId, Arc<History>>,
+    histories: Table<Histories>,
     /// Index of the unreachable tasks in `histories`.
     unreachable_by_agent: OrdSet<(AgentId, FrameworkId, TaskId)>,
     /// By role; never empty ones.
-    quotas: OrdMap<Arc<str>, Arc<Quota>>,
+    quotas: Table<OrdMap<Arc<str>, Arc<Quota>>>,
     /// By role.
-    weights: OrdMap<Arc<str>, Arc<Weight>>,
+    weights: Table<OrdMap<Arc<str>, Arc<Weight>>>,
     /// By agent, in the order in which they were committed: not confirmed by the agent, or not acknowledged by the framework.
-    operations: OrdMap<(AgentId, u64), Arc<Operation>>,
+    operations: Table<OrdMap<(AgentId, u64), Arc<Operation>>>,
     /// Of admitted or unreachable agents; never an empty list.
-    providers: OrdMap<AgentId, Arc<[Provider]>>,
+    providers: Table<OrdMap<AgentId, Arc<[Provider]>>>,
     /// The last operations that those providers have ended, oldest first; never an empty list.
-    ended_operations: OrdMap<AgentId, Arc<[UuidBytes]>>,
+    ended_operations: Table<OrdMap<AgentId, Arc<[UuidBytes]>>>,
     /// `None`: the defaults.
-    settings: Option<Arc<ClusterSettings>>,
+    settings: Table<Option<Arc<ClusterSettings>>>,
     /// Agents that operators took out of use, admitted or unreachable.
-    deactivations: OrdMap<AgentId, Arc<Deactivation>>,
+    deactivations: Table<OrdMap<AgentId, Arc<Deactivation>>>,
     /// Machines that are to be taken down, or are down.
-    machines: OrdMap<MachineName, Arc<Machine>>,
+    machines: Table<OrdMap<MachineName, Arc<Machine>>>,
     /// `None` is version 0: then logs, snapshots and hashes are those of 8f52d2f.
-    version: Option<Arc<ClusterVersion>>,
+    version: Table<Option<Arc<ClusterVersion>>>,
     #[cfg(debug_assertions)]
-    rehearsal: Option<Arc<Rehearsal>>,
+    rehearsal: Table<Option<Arc<Rehearsal>>>,
     /// The snapshot this cluster began with, if it did.
-    restoration: Option<Arc<Restoration>>,
+    restoration: Table<Option<Arc<Restoration>>>,
     /// By term, the latest ones.
-    leaderships: OrdMap<u64, Arc<LeadershipRecord>>,
+    leaderships: Table<OrdMap<u64, Arc<LeadershipRecord>>>,
     zookeeper: zookeeper_tree::Tree,
-    enrollment: enrollment::Directory,
-    /// Sum over the hashes of all records but the cluster's and the store's; see `record.rs`.
-    records_hash: u128,
+    enrollment: Table<enrollment::Directory>,
+    /// Never an empty one.
+    extensions: Table<OrdMap<Entity, Decoded<Extension>>>,
 }

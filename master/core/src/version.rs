@@ -103,7 +103,7 @@ pub const RESOURCE_PROVIDERS: Feature = Feature {
     name: "an operation on a resource provider",
 };
 
-/// Each member also packs small entries of its log into files, a format that no earlier program reads.
+/// A record of a member's log may pack entries of any total size, a format that no earlier program reads.
 pub const PACKED_RECORDS: Feature = Feature {
     since: 11,
     name: "packed log records",
@@ -168,7 +168,7 @@ pub(crate) const UNIQUE_IDS: Feature = Feature {
 pub const SUPPORTED: u32 = FEATURES.len() as u32;
 
 /// What tests take for the next release, in builds with debug assertions: the command `Rehearse`, another rule for
-/// `UpdateWeights`, the record of both in snapshots, and a message between replicas.
+/// `UpdateWeights`, the record of both in snapshots, a new field of agents, and a message between replicas.
 #[cfg(debug_assertions)]
 pub const REHEARSAL: Feature = Feature {
     since: SUPPORTED + 1,

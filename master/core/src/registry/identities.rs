@@ -5,7 +5,6 @@ use proto::v1::FrameworkInfo;
 
 use super::Registry;
 use super::pid::ip_in;
-use super::record::Record;
 use crate::version::FRAMEWORK_IDENTITIES;
 use crate::{AgentId, Timestamp};
 
@@ -20,17 +19,9 @@ impl Registry {
         for record in self.enrollment.plan(change, now.0).unwrap_or_default() {
             if change.removes() {
                 self.enrollment.remove(&record);
-                self.hash_out(&Record::Enrollment(record));
             } else {
-                self.put_enrollment(record);
+                self.enrollment.insert(record);
             }
-        }
-    }
-
-    pub(super) fn put_enrollment(&mut self, record: enrollment::Record) {
-        self.hash_in(&Record::Enrollment(record.clone()));
-        if let Some(former) = self.enrollment.insert(record) {
-            self.hash_out(&Record::Enrollment(former));
         }
     }
 

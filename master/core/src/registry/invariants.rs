@@ -15,6 +15,7 @@ impl Registry {
         self.check_lists()?;
         self.check_quotas()?;
         self.check_operations()?;
+        self.check_extensions()?;
         let (kept, recomputed) = (self.state_hash(), self.recomputed_state_hash());
         if kept != recomputed {
             return Err(format!(
@@ -101,7 +102,7 @@ impl Registry {
                 ));
             }
         }
-        for ((agent_id, number), operation) in &self.operations {
+        for ((agent_id, number), operation) in self.operations.iter() {
             if operation.agent_id != *agent_id || operation.number != *number {
                 return Err(format!(
                     "operation {number} of agent {agent_id} is kept under another name"
@@ -166,7 +167,7 @@ impl Registry {
             return Err("a bounded list and its index differ".to_owned());
         }
         let mut unreachable = 0;
-        for (framework_id, history) in &self.histories {
+        for (framework_id, history) in self.histories.iter() {
             unreachable += history.unreachable.len();
             if history.unreachable.len() > limits.unreachable_tasks || history.completed.len() > limits.completed_tasks
             {

@@ -9,7 +9,6 @@ use proto::v1::offer::{self, operation::Type};
 use proto::v1::{Resource, ResourceProviderInfo};
 use serde::{Deserialize, Serialize};
 
-use super::record::Record;
 use super::store::decode_resources;
 use super::{Agent, AgentRecord, Operation, Registry};
 use crate::command::UuidBytes;
@@ -120,28 +119,21 @@ impl Registry {
     pub(super) fn take_acknowledged_operation(&mut self, operation: &Operation) {
         self.take_operation(operation);
         if self.has(EXACT_OPERATIONS) && operation.provider().is_some() {
-            let former = self.take_ended_operations(&operation.agent_id).unwrap_or_default();
+            let former = self
+                .ended_operations
+                .get(&operation.agent_id)
+                .cloned()
+                .unwrap_or_default();
             let kept = former.iter().skip(usize::from(former.len() >= ENDED_OPERATIONS_MAX));
             let ended: Arc<[UuidBytes]> = kept.copied().chain([operation.uuid]).collect();
-            self.hash_in(&Record::EndedOperations(operation.agent_id.clone(), ended.clone()));
-            self.ended_operations.insert(operation.agent_id.clone(), ended);
+            self.ended_operations.insert((operation.agent_id.clone(), ended));
         }
-    }
-
-    pub(super) fn take_ended_operations(&mut self, agent_id: &AgentId) -> Option<Arc<[UuidBytes]>> {
-        let ended = self.ended_operations.remove(agent_id)?;
-        self.hash_out(&Record::EndedOperations(agent_id.clone(), ended.clone()));
-        Some(ended)
     }
 
     pub(super) fn put_providers(&mut self, agent_id: &AgentId, providers: Vec<Provider>) {
-        if let Some(former) = self.providers.remove(agent_id) {
-            self.hash_out(&Record::Providers(agent_id.clone(), former));
-        }
-        if !providers.is_empty() {
-            let providers: Arc<[Provider]> = providers.into();
-            self.hash_in(&Record::Providers(agent_id.clone(), providers.clone()));
-            self.providers.insert(agent_id.clone(), providers);
-        }
+        match providers.is_empty() {
+            true => self.providers.remove(agent_id),
+            false => self.providers.insert((agent_id.clone(), Arc::from(providers))),
+        };
     }
 }

@@ -9,11 +9,14 @@ use serde::{Deserialize, Deserializer, Serialize};
 use xxhash_rust::xxh3::xxh3_128;
 
 use crate::command::UuidBytes;
+use crate::encoded::Decoded;
 use crate::ids::{AgentId, FrameworkId};
 #[cfg(debug_assertions)]
 use crate::registry::Rehearsal;
 use crate::registry::cluster::ClusterRecord;
+use crate::registry::extension::{Entity, Extension};
 use crate::registry::scheduler::Scheduler;
+use crate::registry::table::AnyTable;
 use crate::registry::{
     AgentRecord, ClusterSettings, CompletedFramework, Deactivation, Executor, Framework, GoneAgent, LeadershipRecord,
     Machine, Operation, Provider, Quota, Registry, Restoration, Task, UnreachableAgent, Weight,
@@ -49,7 +52,8 @@ pub(crate) enum Record {
     EndedOperations(AgentId, Arc<[UuidBytes]>),
     Scheduler(FrameworkId, Scheduler),
     Enrollment(enrollment::Record),
-    // New kinds go here; they are written once the cluster has their feature.
+    Extension(Entity, Decoded<Extension>),
+    // New kinds go here; they are written once the cluster has their feature. A new field goes into `Extension`.
     #[cfg(debug_assertions)]
     Rehearsal(Arc<Rehearsal>),
 }
@@ -113,73 +117,108 @@ fn into_arc<'de, D: Deserializer<'de>, T: Deserialize<'de>>(deserializer: D) -> 
 }
 
 impl Registry {
+    /// In the order of snapshots. The pattern has no `..`, so that a new field cannot be forgotten.
+    fn tables(&self) -> [&dyn AnyTable; 21 + cfg!(debug_assertions) as usize] {
+        let Registry {
+            cluster: _,
+            zookeeper: _,
+            agents_by_pid: _,
+            unreachable_by_agent: _,
+            version,
+            settings,
+            frameworks,
+            completed_frameworks,
+            agents,
+            unreachable_agents,
+            gone_agents,
+            tasks,
+            histories,
+            quotas,
+            weights,
+            providers,
+            ended_operations,
+            schedulers,
+            operations,
+            deactivations,
+            machines,
+            restoration,
+            leaderships,
+            enrollment,
+            extensions,
+            #[cfg(debug_assertions)]
+            rehearsal,
+        } = self;
+        [
+            version,
+            settings,
+            frameworks,
+            completed_frameworks,
+            agents,
+            unreachable_agents,
+            gone_agents,
+            tasks,
+            histories,
+            quotas,
+            weights,
+            providers,
+            ended_operations,
+            schedulers,
+            operations,
+            deactivations,
+            machines,
+            restoration,
+            leaderships,
+            enrollment,
+            extensions,
+            #[cfg(debug_assertions)]
+            rehearsal,
+        ]
+    }
+
     /// Every record, in an order in which they can be put back: what others refer to comes first.
     pub(crate) fn records(&self) -> impl Iterator<Item = Record> + '_ {
-        let executors = self.agents.values().flat_map(|agent| agent.executors.values());
-        let unreachable_tasks = self
-            .histories
-            .values()
-            .flat_map(|history| history.unreachable.iter_numbered());
-        let completed_tasks = self.histories.values().flat_map(|history| history.completed.iter());
+        let [
+            version,
+            settings,
+            frameworks,
+            completed,
+            agents,
+            unreachable,
+            gone,
+            tasks,
+            histories,
+            rest @ ..,
+        ] = self.tables();
+        let is_executor = |record: &Record| matches!(record, Record::Executor(_));
+        let is_completed = |record: &Record| matches!(record, Record::CompletedTask(..));
         let recorded_tasks = self
             .tasks
             .len()
             .saturating_sub(is_planted(Bug::SnapshotSkipsTask).into());
-        let version = self.version.iter().cloned().map(Record::Version);
         version
-            .chain(std::iter::once(Record::Cluster(self.cluster().into())))
-            .chain(self.settings.iter().cloned().map(Record::Settings))
-            .chain(self.frameworks.values().cloned().map(Record::Framework))
+            .records()
+            .chain([Record::Cluster(self.cluster().into())])
             .chain(
-                self.completed_frameworks
-                    .iter_numbered()
-                    .map(|(number, _, framework)| Record::CompletedFramework(number, framework.clone())),
+                [settings, frameworks, completed]
+                    .into_iter()
+                    .flat_map(AnyTable::records),
             )
-            .chain(self.agents.values().map(|agent| Record::Agent(agent.record.clone())))
-            .chain(
-                self.unreachable_agents
-                    .iter_numbered()
-                    .map(|(number, _, agent)| Record::UnreachableAgent(number, agent.clone())),
-            )
-            .chain(
-                self.gone_agents
-                    .iter_numbered()
-                    .map(|(number, _, agent)| Record::GoneAgent(number, agent.clone())),
-            )
-            .chain(executors.cloned().map(Record::Executor))
-            .chain(self.tasks.values().take(recorded_tasks).cloned().map(Record::Task))
-            .chain(unreachable_tasks.map(|(number, _, task)| Record::UnreachableTask(number, task.clone())))
-            .chain(completed_tasks.map(|(number, task)| Record::CompletedTask(*number, task.clone())))
-            .chain(self.quotas.values().cloned().map(Record::Quota))
-            .chain(self.weights.values().cloned().map(Record::Weight))
-            .chain(
-                self.providers
-                    .iter()
-                    .map(|(agent_id, providers)| Record::Providers(agent_id.clone(), providers.clone())),
-            )
-            .chain((self.ended_operations.iter()).map(|(id, it)| Record::EndedOperations(id.clone(), it.clone())))
-            .chain((self.schedulers.iter()).map(|(id, it)| Record::Scheduler(id.clone(), it.clone())))
-            .chain(self.operations.values().cloned().map(Record::Operation))
-            .chain(self.deactivations.values().cloned().map(Record::Deactivation))
-            .chain(self.machines.values().cloned().map(Record::Machine))
-            .chain(self.restoration.iter().cloned().map(Record::Restoration))
-            .chain(self.leaderships.values().cloned().map(Record::Leadership))
-            .chain(self.enrollment.records().map(Record::Enrollment))
+            .chain(agents.records().filter(move |record| !is_executor(record)))
+            .chain([unreachable, gone].into_iter().flat_map(AnyTable::records))
+            .chain(agents.records().filter(is_executor))
+            .chain(tasks.records().take(recorded_tasks))
+            .chain(histories.records().filter(move |record| !is_completed(record)))
+            .chain(histories.records().filter(is_completed))
+            .chain(rest.into_iter().flat_map(AnyTable::records))
             .chain(self.zookeeper.records().map(Record::ZooKeeper))
-            .chain(self.rehearsal_record())
-    }
-
-    fn rehearsal_record(&self) -> Option<Record> {
-        #[cfg(debug_assertions)]
-        return self.rehearsal.clone().map(Record::Rehearsal);
-        #[cfg(not(debug_assertions))]
-        None
     }
 
     /// Equal registries have equal hashes, on every replica and after every restart: the wrapping sum over the hashes of
     /// all records, kept up to date with each change. Costs a hash of the cluster record.
     pub fn state_hash(&self) -> u128 {
-        self.records_hash
+        let tables = self.tables().into_iter().map(AnyTable::hash);
+        tables
+            .fold(0, u128::wrapping_add)
             .wrapping_add(self.zookeeper.state_hash())
             .wrapping_add(Record::Cluster(self.cluster().into()).hash())
     }

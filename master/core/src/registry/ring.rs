@@ -53,25 +53,25 @@ impl<K: Ord + Clone, V> Ring<K, V> {
         self.entries.iter().map(|(number, (key, value))| (*number, key, value))
     }
 
-    /// Adds an entry under a number above all others; the caller has removed a former one of the same key.
-    pub(crate) fn push(&mut self, number: u64, key: K, value: Arc<V>) {
+    /// Adds an entry under a number above all others; the caller has removed a former one of the same key. Returns the entry that
+    /// had the number all the same.
+    pub(crate) fn push(&mut self, number: u64, key: K, value: Arc<V>) -> Option<(K, Arc<V>)> {
         self.numbers.insert(key.clone(), number);
-        self.entries.insert(number, (key, value));
+        self.entries.insert(number, (key, value))
     }
 
-    /// Adds an entry that was in such a list before. Errors: its key or its number is there, or there are too many; then the
-    /// list is of no use any more.
-    pub(crate) fn put_back(&mut self, number: u64, key: K, value: Arc<V>, entries_max: usize) -> Result<(), String>
+    /// Checks an entry of a snapshot. Errors: its key or its number is there, or the list is full.
+    pub(crate) fn check_room(&self, number: u64, key: &K, entries_max: usize) -> Result<(), String>
     where
         K: std::fmt::Display,
     {
-        if self.numbers.insert(key.clone(), number).is_some() {
+        if self.numbers.contains_key(key) {
             return Err(format!("duplicate list entry {key}"));
         }
-        if self.entries.insert(number, (key, value)).is_some() {
+        if self.entries.contains_key(&number) {
             return Err(format!("two entries of a list have number {number}"));
         }
-        if self.entries.len() > entries_max {
+        if self.entries.len() >= entries_max {
             return Err(format!("a list has more than {entries_max} entries"));
         }
         Ok(())

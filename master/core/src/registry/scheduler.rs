@@ -3,7 +3,6 @@
 use serde::{Deserialize, Serialize};
 
 use super::Registry;
-use super::record::Record;
 use crate::ids::FrameworkId;
 
 /// The error for a scheduler whose place another has taken.
@@ -117,12 +116,9 @@ impl Registry {
     }
 
     pub(super) fn put_scheduler(&mut self, framework_id: &FrameworkId, scheduler: Option<Scheduler>) {
-        if let Some(former) = self.schedulers.remove(framework_id) {
-            self.hash_out(&Record::Scheduler(framework_id.clone(), former));
-        }
-        if let Some(scheduler) = scheduler {
-            self.hash_in(&Record::Scheduler(framework_id.clone(), scheduler.clone()));
-            self.schedulers.insert(framework_id.clone(), scheduler);
-        }
+        match scheduler {
+            Some(scheduler) => self.schedulers.insert((framework_id.clone(), scheduler)),
+            None => self.schedulers.remove(framework_id),
+        };
     }
 }

@@ -5,13 +5,12 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use super::record::Record;
 use super::{
     COMPLETED_FRAMEWORKS_MAX, COMPLETED_TASKS_PER_FRAMEWORK_MAX, Registry, UNREACHABLE_AGENTS_MAX,
     UNREACHABLE_TASKS_PER_FRAMEWORK_MAX,
 };
 
-/// Stored as one record, whose fields cannot change.
+/// Stored as one record, whose fields cannot change. New settings go into the cluster's extension.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct ClusterSettings {
@@ -86,10 +85,7 @@ impl Registry {
     }
 
     pub(super) fn put_settings(&mut self, settings: Arc<ClusterSettings>) {
-        self.hash_in(&Record::Settings(settings.clone()));
-        if let Some(former) = self.settings.replace(settings) {
-            self.hash_out(&Record::Settings(former));
-        }
+        self.settings.insert(settings);
         self.trim_histories();
     }
 }

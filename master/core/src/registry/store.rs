@@ -1,13 +1,12 @@
-//! The only functions that change records. Each keeps the indexes, the derived sums and the state hash right; none
+//! The functions that change records. Each keeps the indexes and the derived sums right, as the tables do the state hash; none
 //! decides anything.
 
 use std::sync::Arc;
 
-use imbl::OrdMap;
-
 use crate::command::EncodedResources;
 use crate::ids::{AgentId, ExecutorId, FrameworkId, TaskId};
-use crate::registry::record::Record;
+use crate::registry::extension::Entity;
+use crate::registry::table::{CompletedTask, UnreachableTask};
 use crate::registry::{
     Agent, AgentRecord, Cluster, CompletedFramework, Deactivation, Executor, Framework, GoneAgent, History,
     LEADERSHIPS_MAX, LeadershipRecord, Machine, MachineName, Operation, Quota, Registry, Restoration, Task,
@@ -38,52 +37,27 @@ impl Registry {
 
     /// Says with which snapshot the cluster began.
     pub(crate) fn put_restoration(&mut self, restoration: Restoration) {
-        let restoration = Arc::new(restoration);
-        self.hash_in(&Record::Restoration(restoration.clone()));
-        if let Some(former) = self.restoration.replace(restoration) {
-            self.hash_out(&Record::Restoration(former));
-        }
+        self.restoration.insert(Arc::new(restoration));
     }
 
     /// Adds or replaces a leadership; the oldest makes room.
     pub(crate) fn put_leadership(&mut self, leadership: LeadershipRecord) {
-        let leadership = Arc::new(leadership);
-        self.hash_in(&Record::Leadership(leadership.clone()));
-        if let Some(former) = self.leaderships.insert(leadership.term, leadership) {
-            self.hash_out(&Record::Leadership(former));
-        }
+        self.leaderships.insert((leadership.term, Arc::new(leadership)));
         if self.leaderships.len() > LEADERSHIPS_MAX
-            && let Some((term, oldest)) = self.leaderships.get_min().cloned()
+            && let Some(&(oldest, _)) = self.leaderships.get_min()
         {
-            self.leaderships.remove(&term);
-            self.hash_out(&Record::Leadership(oldest));
+            self.leaderships.remove(&oldest);
         }
-    }
-
-    pub(super) fn hash_in(&mut self, record: &Record) {
-        self.records_hash = self.records_hash.wrapping_add(record.hash());
-    }
-
-    pub(super) fn hash_out(&mut self, record: &Record) {
-        self.records_hash = self.records_hash.wrapping_sub(record.hash());
     }
 
     /// The cluster has another version.
     pub(crate) fn put_version(&mut self, version: ClusterVersion) {
-        let version = Arc::new(version);
-        self.hash_in(&Record::Version(version.clone()));
-        if let Some(former) = self.version.replace(version) {
-            self.hash_out(&Record::Version(former));
-        }
+        self.version.insert(Arc::new(version));
     }
 
     #[cfg(debug_assertions)]
     pub(crate) fn put_rehearsal(&mut self, rehearsal: crate::registry::Rehearsal) {
-        let rehearsal = Arc::new(rehearsal);
-        self.hash_in(&Record::Rehearsal(rehearsal.clone()));
-        if let Some(former) = self.rehearsal.replace(rehearsal) {
-            self.hash_out(&Record::Rehearsal(former));
-        }
+        self.rehearsal.insert(Arc::new(rehearsal));
     }
 
     /// Number for the next entry of a bounded list.
@@ -99,27 +73,22 @@ impl Registry {
     /// Adds or replaces a framework.
     pub(crate) fn put_framework(&mut self, framework: Framework) -> Arc<Framework> {
         let framework = Arc::new(framework);
-        self.hash_in(&Record::Framework(framework.clone()));
-        if let Some(former) = self.frameworks.insert(framework.id.clone(), framework.clone()) {
-            self.hash_out(&Record::Framework(former));
-        }
+        self.frameworks.insert((framework.id.clone(), framework.clone()));
         framework
     }
 
     /// Takes a framework out; its tasks and executors are gone already, its history stays.
     pub(crate) fn take_framework(&mut self, id: &FrameworkId) -> Option<Arc<Framework>> {
-        let framework = self.frameworks.remove(id)?;
-        self.put_scheduler(id, None);
-        self.hash_out(&Record::Framework(framework.clone()));
+        let (id, framework) = self.frameworks.remove(id)?;
+        self.schedulers.remove(&id);
+        self.extensions.remove(&Entity::Framework(id));
         Some(framework)
     }
 
     /// Remembers a removed framework; the oldest one and its history make room.
     pub(crate) fn push_completed_framework(&mut self, number: u64, completed: CompletedFramework) {
         let id = completed.framework.id.clone();
-        let completed = Arc::new(completed);
-        self.hash_in(&Record::CompletedFramework(number, completed.clone()));
-        self.completed_frameworks.push(number, id, completed);
+        self.completed_frameworks.insert((number, id, Arc::new(completed)));
         self.trim_completed_frameworks();
     }
 
@@ -137,24 +106,18 @@ impl Registry {
         while self.completed_frameworks.len() > self.limits().completed_frameworks
             && let Some(oldest) = self.completed_frameworks.oldest().cloned()
         {
-            if let Some((number, evicted)) = self.completed_frameworks.remove(&oldest) {
-                self.hash_out(&Record::CompletedFramework(number, evicted));
-            }
+            self.completed_frameworks.remove(&oldest);
             self.forget_history(&oldest);
         }
     }
 
     fn forget_history(&mut self, framework_id: &FrameworkId) {
-        let Some(history) = self.histories.remove(framework_id) else {
+        let Some((_, history)) = self.histories.remove(framework_id) else {
             return;
         };
-        for (number, task_id, task) in history.unreachable.iter_numbered() {
+        for (task_id, task) in history.unreachable.iter() {
             self.unreachable_by_agent
                 .remove(&(task.agent_id.clone(), framework_id.clone(), task_id.clone()));
-            self.hash_out(&Record::UnreachableTask(number, task.clone()));
-        }
-        for (number, task) in &history.completed {
-            self.hash_out(&Record::CompletedTask(*number, task.clone()));
         }
     }
 
@@ -162,49 +125,25 @@ impl Registry {
 
     /// Admits an agent or replaces what is recorded of it; its total follows.
     pub(crate) fn put_agent(&mut self, record: AgentRecord) -> Arc<Agent> {
-        let record = Arc::new(record);
-        self.hash_in(&Record::Agent(record.clone()));
-        let total = total_resources(&record);
-        let agent = match self.agents.get(&record.id) {
-            Some(former) => {
-                let former = former.clone();
-                self.agents_by_pid.remove(&(former.pid.clone(), former.id.clone()));
-                self.hash_out(&Record::Agent(former.record.clone()));
-                Agent {
-                    record,
-                    total,
-                    ..Agent::clone(&former)
-                }
-            }
-            None => Agent {
-                record,
-                total,
-                used: Resources::new(),
-                executors: OrdMap::new(),
-            },
-        };
-        let agent = Arc::new(agent);
-        self.agents_by_pid.insert((agent.pid.clone(), agent.id.clone()));
-        self.agents.insert(agent.id.clone(), agent.clone());
-        agent
+        let (pid, id) = (record.pid.clone(), record.id.clone());
+        if let Some(former) = self.agents.insert(Arc::new(record)) {
+            self.agents_by_pid.remove(&(former.pid.clone(), former.id.clone()));
+        }
+        self.agents_by_pid.insert((pid, id.clone()));
+        self.agents[&id].clone()
     }
 
     /// Takes an admitted agent and its executors out; its tasks are gone already.
     pub(crate) fn take_agent(&mut self, id: &AgentId) -> Option<Arc<Agent>> {
-        let agent = self.agents.remove(id)?;
-        self.agents_by_pid.remove(&(agent.pid.clone(), agent.id.clone()));
-        self.hash_out(&Record::Agent(agent.record.clone()));
-        for executor in agent.executors.values() {
-            self.hash_out(&Record::Executor(executor.clone()));
-        }
+        let (id, agent) = self.agents.remove(id)?;
+        self.agents_by_pid.remove(&(agent.pid.clone(), id));
         Some(agent)
     }
 
     /// Remembers an unreachable agent; the oldest one makes room.
     pub(crate) fn push_unreachable_agent(&mut self, number: u64, agent: UnreachableAgent) {
-        let agent = Arc::new(agent);
-        self.hash_in(&Record::UnreachableAgent(number, agent.clone()));
-        self.unreachable_agents.push(number, agent.record.id.clone(), agent);
+        self.unreachable_agents
+            .insert((number, agent.record.id.clone(), Arc::new(agent)));
         self.trim_absent_agents();
     }
 
@@ -226,7 +165,7 @@ impl Registry {
     pub(super) fn forget_unreachable_agent(&mut self, id: &AgentId) {
         self.take_unreachable_agent(id);
         self.take_operations(id);
-        self.take_deactivation(id);
+        self.take_attachments(id);
         if self.has(CLUSTER_SETTINGS) {
             // Nothing could end them any more.
             for task in self.unreachable_tasks_of_agent(id) {
@@ -235,75 +174,55 @@ impl Registry {
         }
     }
 
+    /// Takes out the records that last while an agent is admitted or unreachable, except for its operations.
+    pub(super) fn take_attachments(&mut self, id: &AgentId) {
+        self.deactivations.remove(id);
+        self.extensions.remove(&Entity::Agent(id.clone()));
+    }
+
     pub(super) fn forget_gone_agent(&mut self, id: &AgentId) {
-        if let Some((number, agent)) = self.gone_agents.remove(id) {
-            self.hash_out(&Record::GoneAgent(number, agent));
-        }
+        self.gone_agents.remove(id);
     }
 
     /// Takes an unreachable agent out.
     pub(crate) fn take_unreachable_agent(&mut self, id: &AgentId) -> Option<Arc<UnreachableAgent>> {
-        let (number, agent) = self.unreachable_agents.remove(id)?;
-        self.hash_out(&Record::UnreachableAgent(number, agent.clone()));
-        Some(agent)
+        self.unreachable_agents.remove(id).map(|(_, _, agent)| agent)
     }
 
     /// Remembers a gone agent; the oldest one makes room.
     pub(crate) fn push_gone_agent(&mut self, number: u64, agent: GoneAgent) {
-        let agent = Arc::new(agent);
-        self.hash_in(&Record::GoneAgent(number, agent.clone()));
-        self.gone_agents.push(number, agent.id.clone(), agent);
+        self.gone_agents.insert((number, agent.id.clone(), Arc::new(agent)));
         self.trim_absent_agents();
     }
 
     /// An admitted or unreachable agent is not used, or not for the same reason as before.
     pub(crate) fn put_deactivation(&mut self, deactivation: Deactivation) {
-        let deactivation = Arc::new(deactivation);
-        self.hash_in(&Record::Deactivation(deactivation.clone()));
-        if let Some(former) = self.deactivations.insert(deactivation.agent_id.clone(), deactivation) {
-            self.hash_out(&Record::Deactivation(former));
-        }
+        self.deactivations
+            .insert((deactivation.agent_id.clone(), Arc::new(deactivation)));
     }
 
     /// The agent may be used again, or is forgotten.
     pub(crate) fn take_deactivation(&mut self, agent_id: &AgentId) {
-        if let Some(former) = self.deactivations.remove(agent_id) {
-            self.hash_out(&Record::Deactivation(former));
-        }
+        self.deactivations.remove(agent_id);
     }
 
     /// A machine is to be taken down, or is down.
     pub(crate) fn put_machine(&mut self, machine: Machine) {
-        let machine = Arc::new(machine);
-        self.hash_in(&Record::Machine(machine.clone()));
-        if let Some(former) = self.machines.insert(machine.name(), machine) {
-            self.hash_out(&Record::Machine(former));
-        }
+        self.machines.insert((machine.name(), Arc::new(machine)));
     }
 
     /// A machine is no longer in the schedule.
     pub(crate) fn take_machine(&mut self, name: &MachineName) {
-        if let Some(former) = self.machines.remove(name) {
-            self.hash_out(&Record::Machine(former));
-        }
+        self.machines.remove(name);
     }
 
     // Executors
 
     /// Adds or replaces an executor of an admitted agent; its resources are in use.
     pub(crate) fn put_executor(&mut self, executor: Executor) {
-        let agent_id = executor.agent_id.clone();
-        self.take_executor(&agent_id, &executor.framework_id, &executor.id);
-        let Some(agent) = self.agents.get_mut(&agent_id) else {
-            return;
-        };
-        let executor = Arc::new(executor);
-        let agent = Arc::make_mut(agent);
-        agent.used.add(&executor.resources);
-        agent
-            .executors
-            .insert((executor.framework_id.clone(), executor.id.clone()), executor.clone());
-        self.hash_in(&Record::Executor(executor));
+        self.take_executor(&executor.agent_id, &executor.framework_id, &executor.id);
+        self.occupy(&executor.agent_id, &executor.resources);
+        self.agents.insert(Arc::new(executor));
     }
 
     /// Takes an executor out; its resources are free.
@@ -313,9 +232,7 @@ impl Registry {
         framework_id: &FrameworkId,
         executor_id: &ExecutorId,
     ) -> Option<Arc<Executor>> {
-        let agent = Arc::make_mut(self.agents.get_mut(agent_id)?);
-        let executor = agent.executors.remove(&(framework_id.clone(), executor_id.clone()))?;
-        self.hash_out(&Record::Executor(executor.clone()));
+        let executor = self.agents.remove((agent_id, framework_id, executor_id))?;
         self.release(agent_id, &executor.resources);
         Some(executor)
     }
@@ -326,8 +243,7 @@ impl Registry {
     pub(crate) fn put_task(&mut self, mut task: Task) -> Arc<Task> {
         self.share_resources(&mut task);
         let task = Arc::new(task);
-        self.hash_in(&Record::Task(task.clone()));
-        let former = self.tasks.insert(&task);
+        let former = self.tasks.insert(task.clone());
         let mut in_use = None;
         if let Some(former) = &former {
             debug_assert!(
@@ -336,7 +252,6 @@ impl Registry {
                 task.id
             );
             debug_assert_eq!(former.agent_id, task.agent_id, "task {} moved", task.id);
-            self.hash_out(&Record::Task(former.clone()));
             in_use = Some(former.clone()).filter(|former| !former.is_terminal());
         }
         match (in_use, task.is_terminal()) {
@@ -363,26 +278,19 @@ impl Registry {
 
     /// Takes a live task out; its resources are free.
     pub(crate) fn take_task(&mut self, framework_id: &FrameworkId, task_id: &TaskId) -> Option<Arc<Task>> {
-        let task = self.tasks.remove(framework_id, task_id)?;
-        self.hash_out(&Record::Task(task.clone()));
+        let task = self.tasks.remove((framework_id, task_id))?;
         if !task.is_terminal() {
             self.release(&task.agent_id, &task.resources);
         }
         Some(task)
     }
 
-    fn history_mut(&mut self, framework_id: &FrameworkId) -> &mut History {
-        Arc::make_mut(self.histories.entry(framework_id.clone()).or_default())
-    }
-
     /// Adds a task to its framework's unreachable list; the oldest one makes room.
     pub(crate) fn push_unreachable_task(&mut self, number: u64, task: Arc<Task>) {
         let framework_id = task.framework_id.clone();
-        self.hash_in(&Record::UnreachableTask(number, task.clone()));
         self.unreachable_by_agent
             .insert((task.agent_id.clone(), framework_id.clone(), task.id.clone()));
-        let unreachable = &mut self.history_mut(&framework_id).unreachable;
-        unreachable.push(number, task.id.clone(), task);
+        self.histories.insert(UnreachableTask(number, task));
         self.trim_unreachable_tasks(&framework_id);
     }
 
@@ -397,11 +305,9 @@ impl Registry {
 
     /// Takes a task out of its framework's unreachable list.
     pub(crate) fn take_unreachable_task(&mut self, framework_id: &FrameworkId, task_id: &TaskId) -> Option<Arc<Task>> {
-        self.unreachable_task(framework_id, task_id)?;
-        let (number, task) = self.history_mut(framework_id).unreachable.remove(task_id)?;
+        let UnreachableTask(_, task) = self.histories.remove((framework_id, task_id))?;
         self.unreachable_by_agent
             .remove(&(task.agent_id.clone(), framework_id.clone(), task_id.clone()));
-        self.hash_out(&Record::UnreachableTask(number, task.clone()));
         Some(task)
     }
 
@@ -417,26 +323,18 @@ impl Registry {
 
     /// Adds a task to its framework's completed list; the oldest one makes room.
     pub(crate) fn push_completed_task(&mut self, number: u64, task: Arc<Task>) {
-        self.hash_in(&Record::CompletedTask(number, task.clone()));
         let framework_id = task.framework_id.clone();
-        let history = self.history_mut(&framework_id);
-        history.latest_completed.insert(task.id.clone(), number);
-        history.completed.insert(number, task);
+        self.histories.insert(CompletedTask(number, task));
         self.trim_completed_tasks(&framework_id);
     }
 
     fn trim_completed_tasks(&mut self, framework_id: &FrameworkId) {
         let limit = self.limits().completed_tasks;
-        while let Some(history) = self.histories.get_mut(framework_id)
+        while let Some(history) = self.histories.get(framework_id)
             && history.completed.len() > limit
-            && let Some((oldest, evicted)) = history.completed.get_min().cloned()
+            && let Some(&(oldest, _)) = history.completed.get_min()
         {
-            let history = Arc::make_mut(history);
-            history.completed.remove(&oldest);
-            if history.latest_completed.get(&evicted.id) == Some(&oldest) {
-                history.latest_completed.remove(&evicted.id);
-            }
-            self.hash_out(&Record::CompletedTask(oldest, evicted));
+            self.histories.remove((framework_id, oldest));
         }
     }
 
@@ -449,25 +347,17 @@ impl Registry {
         if quota.is_empty() {
             return;
         }
-        let quota = Arc::new(quota);
-        self.hash_in(&Record::Quota(quota.clone()));
-        self.quotas.insert(quota.role.clone(), quota);
+        self.quotas.insert((quota.role.clone(), Arc::new(quota)));
     }
 
     /// Takes a role's quota out.
     pub(crate) fn take_quota(&mut self, role: &Arc<str>) -> Option<Arc<Quota>> {
-        let quota = self.quotas.remove(role)?;
-        self.hash_out(&Record::Quota(quota.clone()));
-        Some(quota)
+        self.quotas.remove(role).map(|(_, quota)| quota)
     }
 
     /// Sets a role's weight.
     pub(crate) fn put_weight(&mut self, weight: Weight) {
-        let weight = Arc::new(weight);
-        self.hash_in(&Record::Weight(weight.clone()));
-        if let Some(former) = self.weights.insert(weight.role.clone(), weight) {
-            self.hash_out(&Record::Weight(former));
-        }
+        self.weights.insert((weight.role.clone(), Arc::new(weight)));
     }
 
     // Operations
@@ -475,26 +365,20 @@ impl Registry {
     /// Adds or replaces an operation of an admitted or unreachable agent.
     pub(crate) fn put_operation(&mut self, operation: Operation) -> Arc<Operation> {
         let operation = Arc::new(operation);
-        self.hash_in(&Record::Operation(operation.clone()));
         let key = (operation.agent_id.clone(), operation.number);
-        if let Some(former) = self.operations.insert(key, operation.clone()) {
-            self.hash_out(&Record::Operation(former));
-        }
+        self.operations.insert((key, operation.clone()));
         operation
     }
 
     /// Takes an operation out: there is nothing more to do about it.
     pub(crate) fn take_operation(&mut self, operation: &Operation) {
-        let key = (operation.agent_id.clone(), operation.number);
-        if let Some(former) = self.operations.remove(&key) {
-            self.hash_out(&Record::Operation(former));
-        }
+        self.operations.remove(&(operation.agent_id.clone(), operation.number));
     }
 
     /// Takes out the operations and resource providers of an agent that will not come back.
     pub(crate) fn take_operations(&mut self, agent_id: &AgentId) -> Vec<Arc<Operation>> {
-        self.put_providers(agent_id, Vec::new());
-        self.take_ended_operations(agent_id);
+        self.providers.remove(agent_id);
+        self.ended_operations.remove(agent_id);
         let operations: Vec<Arc<Operation>> = self.operations_of_agent(agent_id).cloned().collect();
         for operation in &operations {
             self.take_operation(operation);
@@ -505,8 +389,8 @@ impl Registry {
     // Sums
 
     fn occupy(&mut self, agent_id: &AgentId, resources: &Resources) {
-        if let Some(agent) = self.agents.get_mut(agent_id) {
-            Arc::make_mut(agent).used.add(resources);
+        if let Some(used) = self.agents.used_mut(agent_id) {
+            used.add(resources);
         }
     }
 
@@ -520,8 +404,8 @@ impl Registry {
         if !exact || !used.subtract(resources) {
             used = self.recomputed_used(agent);
         }
-        if let Some(agent) = self.agents.get_mut(agent_id) {
-            Arc::make_mut(agent).used = used;
+        if let Some(recorded) = self.agents.used_mut(agent_id) {
+            *recorded = used;
         }
     }
 

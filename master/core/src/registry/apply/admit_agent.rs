@@ -23,6 +23,12 @@ impl Registry {
         let agent_id = self.mint_agent_id();
         let record = agent_record(&agent_id, &command.facts, changes.now)?;
         self.put_agent(record);
+        #[cfg(debug_assertions)]
+        if self.has(crate::version::REHEARSAL) {
+            let leader = self.cluster().leader.as_ref().map(|leader| leader.node_id);
+            let agent = crate::registry::Entity::Agent(agent_id.clone());
+            self.extend(agent, |extension| extension.admitted_by = leader);
+        }
         self.tell_of_agent(&agent_id, changes);
         Ok(Outcome::AgentAdmitted { agent_id })
     }

@@ -65,7 +65,7 @@ impl Registry {
             });
         }
         self.take_unreachable_agent(agent_id);
-        self.take_deactivation(agent_id);
+        self.take_attachments(agent_id);
         let number = self.next_entry();
         self.push_gone_agent(
             number,

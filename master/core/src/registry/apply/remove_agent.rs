@@ -45,7 +45,7 @@ impl Registry {
         }
         self.drop_operations(agent_id, message, changes);
         self.take_agent(agent_id);
-        self.take_deactivation(agent_id);
+        self.take_attachments(agent_id);
         changes.effect(Effect::AgentLost {
             agent_id: agent_id.clone(),
         });

@@ -86,7 +86,8 @@ impl Registry {
             Record::Machine(machine) => self.put_machine(Machine::clone(&machine)),
             Record::ZooKeeper(record) => self.zookeeper.put_record(record),
             Record::Settings(settings) => self.put_settings(settings),
-            Record::Enrollment(record) => self.put_enrollment(record),
+            Record::Enrollment(record) => drop(self.enrollment.insert(record)),
+            Record::Extension(entity, extension) => drop(self.extensions.insert((entity, extension))),
             // Left out of what is taken over.
             Record::Operation(_)
             | Record::Providers(..)

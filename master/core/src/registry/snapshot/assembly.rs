@@ -13,12 +13,13 @@ use std::thread;
 
 use imbl::OrdMap;
 
-use super::decoding::{DecodedFrame, Item};
+use super::decoding::{DecodedFrame, Hashes, Item};
 use crate::ids::{AgentId, ExecutorId, FrameworkId};
 use crate::registry::live_tasks::{LiveTasks, TasksById};
 use crate::registry::record::Record;
 use crate::registry::store::total_resources;
-use crate::registry::{Agent, AgentRecord, Cluster, Executor, History, LEADERSHIPS_MAX, Registry, Task};
+use crate::registry::table::{Agents, CompletedTask, Histories, Put, Table, UnreachableTask};
+use crate::registry::{Agent, AgentRecord, Cluster, Executor, LEADERSHIPS_MAX, Registry, Task};
 use crate::resources::Resources;
 use crate::version::{ClusterVersion, READABLE, SUPPORTED, TooOld};
 
@@ -40,8 +41,10 @@ impl From<String> for Misfit {
 /// A registry that is not whole yet.
 #[derive(Default)]
 pub(super) struct Assembly {
-    /// Without agents, live tasks and their indexes.
+    /// Without agents, tasks and the indexes of live ones.
     registry: Registry,
+    hashes: Hashes,
+    histories: Histories,
     /// Records put in.
     pub(super) records: u64,
     agents: Vec<AssembledAgent>,
@@ -66,7 +69,7 @@ struct AssembledAgent {
 impl Assembly {
     /// Puts the records of the next frame in. Errors: what of it does not fit.
     pub(super) fn take(&mut self, frame: DecodedFrame) -> Result<(), Misfit> {
-        self.registry.records_hash = self.registry.records_hash.wrapping_add(frame.hash);
+        self.hashes.add(frame.hashes);
         for item in frame.items {
             match item {
                 Item::Agent(record, total) => self.put_agent(record, total)?,
@@ -85,7 +88,7 @@ impl Assembly {
                 supported: SUPPORTED,
             }));
         }
-        self.registry.version = Some(version);
+        self.registry.version.insert(version);
         Ok(())
     }
 
@@ -137,21 +140,24 @@ impl Assembly {
             Record::Cluster(cluster) => *registry.cluster_mut() = Cluster::from(cluster),
             Record::Framework(framework) => {
                 let id = framework.id.clone();
-                if registry.frameworks.insert(id.clone(), framework).is_some() {
+                if registry.frameworks.insert((id.clone(), framework)).is_some() {
                     return Err(format!("duplicate framework {id}"));
                 }
             }
             Record::CompletedFramework(number, completed) => {
                 let (list, id) = (&mut registry.completed_frameworks, completed.framework.id.clone());
-                list.put_back(number, id, completed, limits.completed_frameworks)?;
+                list.check_room(number, &id, limits.completed_frameworks)?;
+                list.insert((number, id, completed));
             }
             Record::UnreachableAgent(number, agent) => {
                 let (list, id) = (&mut registry.unreachable_agents, agent.record.id.clone());
-                list.put_back(number, id, agent, limits.agents)?;
+                list.check_room(number, &id, limits.agents)?;
+                list.insert((number, id, agent));
             }
             Record::GoneAgent(number, agent) => {
                 let (list, id) = (&mut registry.gone_agents, agent.id.clone());
-                list.put_back(number, id, agent, limits.agents)?;
+                list.check_room(number, &id, limits.agents)?;
+                list.insert((number, id, agent));
             }
             Record::Executor(executor) => {
                 let agent = self.places.get(&executor.agent_id);
@@ -190,22 +196,22 @@ impl Assembly {
         let registry = &mut self.registry;
         match record {
             Record::Settings(settings) => {
-                if registry.settings.replace(settings).is_some() {
+                if registry.settings.insert(settings).is_some() {
                     return Err("duplicate settings".to_owned());
                 }
             }
             Record::Providers(agent_id, providers) => {
-                if providers.is_empty() || registry.providers.insert(agent_id.clone(), providers).is_some() {
+                if providers.is_empty() || registry.providers.insert((agent_id.clone(), providers)).is_some() {
                     return Err(format!("empty or duplicate resource providers of agent {agent_id}"));
                 }
             }
             Record::EndedOperations(agent_id, uuids) => {
-                if registry.ended_operations.insert(agent_id.clone(), uuids).is_some() {
+                if registry.ended_operations.insert((agent_id.clone(), uuids)).is_some() {
                     return Err(format!("duplicate ended operations of agent {agent_id}"));
                 }
             }
             Record::Scheduler(framework_id, scheduler) => {
-                if registry.schedulers.insert(framework_id.clone(), scheduler).is_some() {
+                if registry.schedulers.insert((framework_id.clone(), scheduler)).is_some() {
                     return Err(format!("duplicate scheduler of framework {framework_id}"));
                 }
             }
@@ -214,21 +220,26 @@ impl Assembly {
                     return Err("duplicate identity, token or authority".to_owned());
                 }
             }
+            Record::Extension(entity, extension) => {
+                if let Some((entity, _)) = registry.extensions.insert((entity, extension)) {
+                    return Err(format!("duplicate extension of {entity:?}"));
+                }
+            }
             Record::Quota(quota) => {
                 let role = quota.role.clone();
-                if quota.is_empty() || registry.quotas.insert(role.clone(), quota).is_some() {
+                if quota.is_empty() || registry.quotas.insert((role.clone(), quota)).is_some() {
                     return Err(format!("empty or duplicate quota for role '{role}'"));
                 }
             }
             Record::Weight(weight) => {
                 let role = weight.role.clone();
-                if registry.weights.insert(role.clone(), weight).is_some() {
+                if registry.weights.insert((role.clone(), weight)).is_some() {
                     return Err(format!("duplicate weight for role '{role}'"));
                 }
             }
             Record::Operation(operation) => {
                 let key = (operation.agent_id.clone(), operation.number);
-                if registry.operations.insert(key, operation.clone()).is_some() {
+                if registry.operations.insert((key, operation.clone())).is_some() {
                     return Err(format!(
                         "duplicate operation {} on agent {}",
                         operation.number, operation.agent_id
@@ -237,34 +248,34 @@ impl Assembly {
             }
             Record::Deactivation(deactivation) => {
                 let id = deactivation.agent_id.clone();
-                if registry.deactivations.insert(id.clone(), deactivation).is_some() {
+                if registry.deactivations.insert((id.clone(), deactivation)).is_some() {
                     return Err(format!("duplicate deactivation of agent {id}"));
                 }
             }
             Record::Machine(machine) => {
                 let name = machine.name();
-                if registry.machines.insert(name.clone(), machine).is_some() {
+                if registry.machines.insert((name.clone(), machine)).is_some() {
                     return Err(format!("duplicate machine {name}"));
                 }
             }
             Record::Leadership(leadership) => {
                 let term = leadership.term;
-                if registry.leaderships.insert(term, leadership).is_some()
+                if registry.leaderships.insert((term, leadership)).is_some()
                     || registry.leaderships.len() > LEADERSHIPS_MAX
                 {
                     return Err(format!("duplicate or excess leadership record for term {term}"));
                 }
             }
             Record::Restoration(restoration) => {
-                if registry.restoration.replace(restoration).is_some() {
+                if registry.restoration.insert(restoration).is_some() {
                     return Err("duplicate record of the restored snapshot".to_owned());
                 }
             }
             Record::ZooKeeper(record) => registry.zookeeper.put_record(record),
             // Looked at before it comes here.
-            Record::Version(version) => registry.version = Some(version),
+            Record::Version(version) => drop(registry.version.insert(version)),
             #[cfg(debug_assertions)]
-            Record::Rehearsal(rehearsal) => registry.rehearsal = Some(rehearsal),
+            Record::Rehearsal(rehearsal) => drop(registry.rehearsal.insert(rehearsal)),
             Record::Cluster(_)
             | Record::Framework(_)
             | Record::CompletedFramework(..)
@@ -284,26 +295,21 @@ impl Assembly {
         let index = (task.agent_id.clone(), framework_id.clone(), task_id.clone());
         self.registry.unreachable_by_agent.insert(index);
         let limit = self.registry.limits().unreachable_tasks;
-        let history = self.history_mut(&framework_id);
-        let list = &mut history.unreachable;
-        list.put_back(number, task_id, task, limit)
+        let list = &self.histories.entry(framework_id).or_default().unreachable;
+        list.check_room(number, &task_id, limit)?;
+        self.histories.put(UnreachableTask(number, task));
+        Ok(())
     }
 
     fn put_completed_task(&mut self, number: u64, task: Arc<Task>) -> Result<(), String> {
         let (framework_id, limit) = (task.framework_id.clone(), self.registry.limits().completed_tasks);
-        let history = self.history_mut(&framework_id);
-        history.latest_completed.insert(task.id.clone(), number);
-        if history.completed.insert(number, task).is_some() {
+        if self.histories.put(CompletedTask(number, task)).is_some() {
             return Err(format!("two completed tasks of {framework_id} have number {number}"));
         }
-        if history.completed.len() > limit {
+        if self.histories[&framework_id].completed.len() > limit {
             return Err(format!("too many completed tasks for {framework_id}"));
         }
         Ok(())
-    }
-
-    fn history_mut(&mut self, framework_id: &FrameworkId) -> &mut History {
-        Arc::make_mut(self.registry.histories.entry(framework_id.clone()).or_default())
     }
 }
 
@@ -312,34 +318,44 @@ impl Assembly {
     pub(super) fn finish(self) -> io::Result<Registry> {
         let Assembly {
             mut registry,
+            hashes,
+            histories,
             agents,
             tasks,
             mut placed,
             ..
         } = self;
 
+        registry.histories = Table::assembled(histories, hashes.histories);
         // Stable: the tasks of an agent stay in the order of frameworks and ids, which is that of the index.
         placed.sort_by_key(|(place, _)| *place);
-        let index = || LiveTasks::assemble(tasks, placed.iter().map(|(_, task)| task));
+        let index = || {
+            Table::assembled(
+                LiveTasks::assemble(tasks, placed.iter().map(|(_, task)| task)),
+                hashes.tasks,
+            )
+        };
         if placed.len() < TASKS_ALONE_MAX {
-            put_agents(&mut registry, agents, &placed);
+            put_agents(&mut registry, agents, &placed, hashes.agents);
             registry.tasks = index();
             return Ok(registry);
         }
         thread::scope(|scope| {
             let index = thread::Builder::new().spawn_scoped(scope, index)?;
-            put_agents(&mut registry, agents, &placed);
+            put_agents(&mut registry, agents, &placed, hashes.agents);
             registry.tasks = index.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic));
             Ok(registry)
         })
     }
 }
 
-fn put_agents(registry: &mut Registry, agents: Vec<AssembledAgent>, placed: &[(usize, Arc<Task>)]) {
+fn put_agents(registry: &mut Registry, agents: Vec<AssembledAgent>, placed: &[(usize, Arc<Task>)], hash: u128) {
+    let mut rows = Agents::new();
     for agent in with_sums(agents, placed) {
         registry.agents_by_pid.insert((agent.pid.clone(), agent.id.clone()));
-        registry.agents.insert(agent.id.clone(), agent);
+        rows.insert(agent.id.clone(), agent);
     }
+    registry.agents = Table::assembled(rows, hash);
 }
 
 /// The agents with what their executors and tasks use; `placed` is sorted.

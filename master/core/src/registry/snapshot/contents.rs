@@ -95,6 +95,7 @@ impl Contents {
             | Record::EndedOperations(..)
             | Record::Scheduler(..)
             | Record::Enrollment(_)
+            | Record::Extension(..)
             | Record::Deactivation(_)
             | Record::Restoration(_)
             | Record::ZooKeeper(_)

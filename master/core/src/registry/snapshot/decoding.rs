@@ -20,10 +20,39 @@ pub(super) struct Frame {
 #[derive(Default)]
 pub(super) struct DecodedFrame {
     pub(super) items: Vec<Item>,
-    /// Wrapping sum over the hashes of all records but the cluster's and the store's.
-    pub(super) hash: u128,
+    pub(super) hashes: Hashes,
     /// Why there are no more records.
     pub(super) damage: Option<String>,
+}
+
+/// Wrapping sums over the hashes of records, for each of the large tables.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Hashes {
+    pub(super) agents: u128,
+    pub(super) tasks: u128,
+    pub(super) histories: u128,
+}
+
+impl Hashes {
+    /// `None` for the records of other tables, which hash them as they take them in.
+    pub(super) fn sum_for(&mut self, record: &Record) -> Option<&mut u128> {
+        match record {
+            Record::Agent(_) | Record::Executor(_) => Some(&mut self.agents),
+            Record::Task(_) => Some(&mut self.tasks),
+            Record::UnreachableTask(..) | Record::CompletedTask(..) => Some(&mut self.histories),
+            _ => None,
+        }
+    }
+
+    pub(super) fn add(&mut self, other: Hashes) {
+        self.agents = self.agents.wrapping_add(other.agents);
+        self.tasks = self.tasks.wrapping_add(other.tasks);
+        self.histories = self.histories.wrapping_add(other.histories);
+    }
+
+    pub(super) fn total(self) -> u128 {
+        self.agents.wrapping_add(self.tasks).wrapping_add(self.histories)
+    }
 }
 
 /// One record, with what is derived from it alone.
@@ -63,8 +92,8 @@ impl Frame {
                     return decoded;
                 }
             };
-            if !matches!(record, Record::Cluster(_) | Record::ZooKeeper(_)) {
-                decoded.hash = decoded.hash.wrapping_add(record.hash_in(&mut canonical));
+            if let Some(sum) = decoded.hashes.sum_for(&record) {
+                *sum = sum.wrapping_add(record.hash_in(&mut canonical));
             }
             if let Record::Task(task) | Record::UnreachableTask(_, task) | Record::CompletedTask(_, task) = &mut record
                 && let Some(task) = Arc::get_mut(task)

@@ -33,20 +33,21 @@ impl<'a> RecordReader<'a> {
                 None => check_end(self.frames.input, self.records, self.hash).map(|()| None),
             };
         };
-        let decoded = Frame::decode(frame);
-        self.hash = self.hash.wrapping_add(decoded.hash);
+        let mut decoded = Frame::decode(frame);
+        self.hash = self.hash.wrapping_add(decoded.hashes.total());
         let records: Vec<Record> = decoded.items.into_iter().map(Record::from).collect();
         self.records += records.len() as u64;
         for record in &records {
-            match record {
-                Record::Cluster(_) | Record::ZooKeeper(_) => self.hash = self.hash.wrapping_add(record.hash()),
-                Record::Version(version) if version.number > READABLE => {
-                    return Err(SnapshotError::TooOld(TooOld {
-                        cluster: ClusterVersion::clone(version),
-                        supported: SUPPORTED,
-                    }));
-                }
-                _ => {}
+            if decoded.hashes.sum_for(record).is_none() {
+                self.hash = self.hash.wrapping_add(record.hash());
+            }
+            if let Record::Version(version) = record
+                && version.number > READABLE
+            {
+                return Err(SnapshotError::TooOld(TooOld {
+                    cluster: ClusterVersion::clone(version),
+                    supported: SUPPORTED,
+                }));
             }
         }
         match decoded.damage {

@@ -1,10 +1,11 @@
 //! The version of the cluster: what counts from it on, and what older programs are told.
 
-use crate::command::{RaiseVersion, Rehearse, UpdateWeights};
+use crate::command::{MarkAgentGone, RaiseVersion, Rehearse, UpdateWeights};
 use crate::fixture::Fixture;
-use crate::machine::Outcome;
+use crate::ids::AgentId;
+use crate::machine::{Command, Outcome};
 use crate::outcome::Rejection;
-use crate::registry::{Registry, SnapshotError, Weight};
+use crate::registry::{Entity, Registry, Restoration, RestorationParts, SnapshotError, Weight};
 use crate::version::{ClusterVersion, READABLE, REHEARSAL};
 
 pub(super) fn raise_to(number: u32) -> RaiseVersion {
@@ -57,6 +58,34 @@ fn a_changed_rule_counts_from_the_version_that_has_it_and_its_records_come_back_
     assert_eq!(read.cluster_version(), fixture.registry.cluster_version());
     assert_eq!(read.state_hash(), fixture.registry.state_hash());
     assert_eq!(read.recomputed_state_hash(), read.state_hash());
+}
+
+#[test]
+fn a_new_field_is_set_from_its_version_on_and_lasts_as_long_as_its_agent() {
+    let admitted_by = |registry: &Registry, id: &AgentId| registry.extension(&Entity::Agent(id.clone()))?.admitted_by;
+    let mut fixture = Fixture::new();
+    let earlier = fixture.agent(1);
+    fixture.apply(raise_to(REHEARSAL.since));
+    let later = fixture.agent(2);
+    let leader = fixture.registry.cluster().leader.as_ref().unwrap().node_id;
+
+    let mut snapshot = Vec::new();
+    fixture.registry.write_to(&mut snapshot).unwrap();
+    let (mut input, mut restored) = (&snapshot[..], Registry::default());
+    let mut parts = RestorationParts::new(&mut input, Restoration::default()).unwrap();
+    while let Some(part) = parts.next_part().unwrap() {
+        let (proposed_at, kind) = (Default::default(), part.into());
+        restored.apply_command(Default::default(), &Command { proposed_at, kind });
+    }
+    for registry in [&fixture.registry, &copied(&fixture.registry).unwrap(), &restored] {
+        assert_eq!(admitted_by(registry, &earlier), None);
+        assert_eq!(admitted_by(registry, &later), Some(leader));
+        registry.check_invariants().unwrap();
+    }
+
+    let agent_id = later.clone();
+    fixture.apply(MarkAgentGone { agent_id });
+    assert_eq!(admitted_by(&fixture.registry, &later), None);
 }
 
 #[test]
