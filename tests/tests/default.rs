@@ -13,6 +13,7 @@ mod hostile_peers;
 mod identities;
 mod impostors;
 mod limits;
+mod log_in_sled;
 mod manual;
 mod procedures;
 mod tls;

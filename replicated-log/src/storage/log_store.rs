@@ -15,6 +15,7 @@ mod damage;
 #[cfg(test)]
 pub(crate) mod delayed;
 mod disk;
+mod drain;
 mod identity;
 mod journal;
 mod keys;
@@ -94,6 +95,25 @@ pub(crate) trait Disk: Send + 'static {
     fn has_space(&mut self) -> io::Result<bool> {
         Ok(true)
     }
+
+    /// Does the work that no write waits for, and returns when that pauses; never, if there is none. The work may continue when
+    /// this is cancelled, beside [`Disk::write_in_place`] and its sync. After an error nothing may be written any more.
+    fn drain(&mut self) -> impl Future<Output = io::Result<()>> + Send {
+        std::future::pending()
+    }
+
+    /// Stops that work after its current step. Called before each [`Disk::write`].
+    fn interrupt_drain(&mut self) -> impl Future<Output = io::Result<()>> + Send {
+        std::future::ready(Ok(()))
+    }
+
+    /// The same, and the files do not change until the next call.
+    fn settle(&mut self) -> impl Future<Output = io::Result<()>> + Send {
+        std::future::ready(Ok(()))
+    }
+
+    /// After [`Disk::settle`], only writes in place change the files until the sender is dropped.
+    fn hold(&mut self, _released: tokio::sync::oneshot::Receiver<()>) {}
 
     /// Opens the files again, after they were replaced.
     fn reopen(&mut self) -> io::Result<()> {

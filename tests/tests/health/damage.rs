@@ -15,7 +15,7 @@ use cluster_tests::zookeeper::{self, Request, Session};
 use super::{ALL, shows, status_becomes};
 use crate::procedures::page::{edit, section};
 
-/// Together more than the journal holds, so the first values are in `large.*` and the last ones in the journal.
+/// Together more than a half of the journal holds, so the first values are in sled and the last ones only in the journal.
 const VALUES: u8 = 80;
 const SEQUENTIAL: i32 = 2;
 const PAGE: usize = 4096;

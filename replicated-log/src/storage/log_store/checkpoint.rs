@@ -6,12 +6,14 @@
 use std::collections::BTreeMap;
 use std::io;
 
+use tokio::sync::oneshot;
+
 use super::damage::{damaged, reading};
 use super::disk::open_trees;
 use super::journal::JOURNAL_FILE;
 use super::keys;
 use super::large::{self, LargeValues, Place};
-use super::layout::{self, OpenError, Trees};
+use super::layout::{self, OpenError, TREES_FILE, Trees};
 use super::mark::MARK_FILE;
 use super::memory::ModelTrees;
 use super::sled::SledTrees;
@@ -19,6 +21,7 @@ use crate::storage::directory::{Directory, File};
 
 /// A directory of sled, which stays empty.
 const BLOBS: &str = "blobs";
+const COPY_BYTES: usize = 1 << 20;
 
 /// The names of the log's files.
 pub(crate) fn file_names(log: &Directory) -> io::Result<impl Iterator<Item = String> + use<>> {
@@ -30,12 +33,14 @@ pub(crate) fn file_names(log: &Directory) -> io::Result<impl Iterator<Item = Str
 pub(crate) struct Checkpoint {
     copies: BTreeMap<String, Vec<u8>>,
     large: BTreeMap<String, File>,
+    /// Too large to copy while appends wait. The sender keeps it unchanged, and they continue in the journal.
+    trees: Option<(File, oneshot::Sender<()>)>,
 }
 
 impl Checkpoint {
     /// The writer must be paused. Blocks.
-    pub(crate) fn take(log: &Directory) -> io::Result<Checkpoint> {
-        let mut checkpoint = Checkpoint::default();
+    pub(crate) fn take(log: &Directory, hold: oneshot::Sender<()>) -> io::Result<Checkpoint> {
+        let (mut checkpoint, mut hold) = (Checkpoint::default(), Some(hold));
         for name in file_names(log)? {
             let file = log.open(&name)?;
             // The only file whose cached content may hide what is on the device.
@@ -44,6 +49,8 @@ impl Checkpoint {
             }
             if name.starts_with(large::PREFIX) {
                 checkpoint.large.insert(name, file);
+            } else if name == TREES_FILE {
+                checkpoint.trees = Some(file).zip(hold.take());
             } else {
                 checkpoint.copies.insert(name, file.read_all()?);
             }
@@ -52,10 +59,13 @@ impl Checkpoint {
     }
 
     /// `scratch` is an empty directory. Blocks.
-    pub(crate) fn verify(&self, scratch: &Directory) -> Result<(), OpenError> {
+    pub(crate) fn verify(mut self, scratch: &Directory) -> Result<(), OpenError> {
         // Even if it is empty now, the next writes would be lost.
         if !self.copies.contains_key(JOURNAL_FILE) {
             return Err(damaged(JOURNAL_FILE, "it is missing"));
+        }
+        if let Some((file, _hold)) = self.trees.take() {
+            copy_trees(&file, scratch)?;
         }
         for (name, content) in &self.copies {
             scratch.open_or_create(name)?.write_at(0, content)?;
@@ -80,4 +90,16 @@ impl Checkpoint {
         }
         Ok(())
     }
+}
+
+fn copy_trees(file: &File, scratch: &Directory) -> io::Result<()> {
+    let copy = scratch.open_or_create(TREES_FILE)?;
+    for offset in (0..file.len()?).step_by(COPY_BYTES) {
+        // The running log needs the remaining space.
+        if !scratch.has_space()? {
+            return Err(io::ErrorKind::StorageFull.into());
+        }
+        copy.write_at(offset, &file.read_at(offset, COPY_BYTES)?)?;
+    }
+    Ok(())
 }

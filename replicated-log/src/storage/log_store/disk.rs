@@ -2,15 +2,18 @@
 //!
 //! | file | made durable |
 //! | --- | --- |
-//! | `db` | with each write that does not go to the journal (`layout`) |
+//! | `db` | with each write that does not go to the journal (`layout`), and in the background (`drain`) |
 //! | sled's other files, all names | at the end of each start, before anything is acknowledged; sled writes them at no other time |
 //! | `journal` | with each small append or vote, in place of `db` (`journal`) |
-//! | `large.*` | with each large record, before `db` gets its place (`large`) |
+//! | `large.*` | with each record that is set aside, before `db` gets its place (`large`) |
 //! | `reached` | once a second while there are writes (`mark`) |
 
 use std::io;
 
+use tokio::sync::oneshot;
+
 use super::damage::{damaged, reading};
+use super::drain::{Drain, Location};
 use super::journal::{Backlog, JOURNAL_FILE, Journal};
 use super::large::LargeValues;
 use super::layout::{self, Layout, OpenError, TREES_FILE, Trees};
@@ -23,11 +26,9 @@ const ENTRIES_PER_WRITE: usize = 1024;
 
 /// The writing side of the store; owned by the writer.
 pub(crate) struct LogDisk<T: Trees> {
-    pub(super) layout: Layout<T>,
+    pub(super) drain: Drain<T>,
     pub(super) journal: Journal,
-    directory: Directory,
-    /// Of the file `db`, when it was opened.
-    identity: Option<(u64, u64)>,
+    location: Location,
     node: NodeRecord,
     /// The note of the last write that became durable.
     mark: Mark,
@@ -40,46 +41,52 @@ impl<T: Trees> Disk for LogDisk<T> {
         }
         let mut backlog = self.journal.hand_over();
         // Entries share a record and its sync with the backlog. A vote does not: after a crash, the journal's might replace it.
-        if let Some(write) = Backlog::of(changes, self.layout.format).filter(|write| write.vote.is_none()) {
+        if let Some(write) = Backlog::of(changes, self.layout().format).filter(|write| write.vote.is_none()) {
             backlog.extend(write);
-            return catch_up(&mut self.layout, backlog);
+            return backlog.write_to(self.layout());
         }
-        catch_up(&mut self.layout, backlog)?;
-        self.layout.write(changes)
+        backlog.write_to(self.layout())?;
+        self.layout().write(changes)
     }
 
     fn write_in_place(&mut self, changes: &[Change]) -> io::Result<bool> {
         // A simulated disk that is full takes nothing, so that the fault has an exact start.
-        let is_full = self.directory.mount().is_some_and(|mount| mount.is_full());
-        Ok(!is_full && self.journal.append(changes, &self.layout)?)
+        let is_full = self.location.directory.mount().is_some_and(|mount| mount.is_full());
+        Ok(!is_full && self.journal.append(changes)?)
     }
 
     async fn sync(&mut self) -> io::Result<()> {
-        if let Some(mount) = self.directory.mount() {
+        if let Some(mount) = self.location.directory.mount() {
             mount.pause().await;
         }
         self.make_durable()
     }
 
     fn has_space(&mut self) -> io::Result<bool> {
-        // New files would go to the other directory, and damage both.
-        if self
-            .directory
-            .identity(TREES_FILE)?
-            .is_some_and(|now| Some(now) != self.identity)
-        {
-            return Err(io::Error::other(format!(
-                "{} was replaced while in use, for example by a late mount",
-                self.directory
-            )));
-        }
-        self.directory.has_space()
+        self.location.has_space()
+    }
+
+    async fn drain(&mut self) -> io::Result<()> {
+        self.drain.run().await
+    }
+
+    async fn interrupt_drain(&mut self) -> io::Result<()> {
+        self.drain.interrupt().await
+    }
+
+    async fn settle(&mut self) -> io::Result<()> {
+        self.drain.interrupt().await?;
+        self.layout().trees.sync()
+    }
+
+    fn hold(&mut self, released: oneshot::Receiver<()>) {
+        self.drain.hold(released);
     }
 
     fn reopen(&mut self) -> io::Result<()> {
         // The new files have the backlog already.
-        self.journal.hand_over();
-        (*self, _) = Self::open(&self.directory, &self.node)?;
+        self.drain.release();
+        (*self, _) = Self::open(&self.location.directory, &self.node)?;
         Ok(())
     }
 
@@ -98,19 +105,20 @@ impl<T: Trees> LogDisk<T> {
             let (mut trees, backlog) = open_trees::<T>(directory)?;
             let torn = trees.is_torn() || backlog.is_torn;
             layout::check_identity(&mut trees, node)?;
-            let (mut mark, journal) = (Mark::open(directory)?, Journal::open(directory)?);
+            let (mut mark, mut journal) = (Mark::open(directory)?, Journal::open(directory)?);
             trees.sync()?;
             directory.sync_everything()?;
             let (layout, recovered) = load(trees, directory, backlog)?;
             mark.note_durably(layout.writes)?;
+            journal.begin_anew(&layout);
             if let Some(mount) = directory.mount().filter(|_| torn) {
                 mount.count_torn_tail();
             }
+            let location = Location::of(directory)?;
             let disk = LogDisk {
-                layout,
+                drain: Drain::new(layout, journal.sealed(), location.clone()),
                 journal,
-                directory: directory.clone(),
-                identity: directory.identity(TREES_FILE)?,
+                location,
                 node: node.clone(),
                 mark,
             };
@@ -128,10 +136,17 @@ impl<T: Trees> LogDisk<T> {
     pub(super) fn create(directory: &Directory, node: &NodeRecord, log: &Recovered) -> Result<(), OpenError> {
         let (mut disk, _) = Self::open(directory, node)?;
         let written = disk.write_all(log);
-        if written.is_err() {
-            disk.abandon();
+        match written {
+            Ok(()) => disk.drain.release(),
+            Err(_) => disk.abandon(),
         }
         Ok(written?)
+    }
+
+    pub(super) fn layout(&mut self) -> &mut Layout<T> {
+        self.drain
+            .layout()
+            .expect("the writer interrupts the drain before it writes to sled")
     }
 
     fn write_all(&mut self, log: &Recovered) -> io::Result<()> {
@@ -141,15 +156,15 @@ impl<T: Trees> LogDisk<T> {
             log.vote.map(Change::Vote),
             log.purged.map(Change::Purge),
         ];
-        self.layout.write(&Vec::from_iter(first.into_iter().flatten()))?;
+        self.layout().write(&Vec::from_iter(first.into_iter().flatten()))?;
         for entries in log.entries.chunks(ENTRIES_PER_WRITE) {
             // sled does not survive a full disk.
             if !self.has_space()? {
                 return Err(io::ErrorKind::StorageFull.into());
             }
-            self.layout.write(&[Change::Append(entries.to_vec())])?;
+            self.layout().write(&[Change::Append(entries.to_vec())])?;
         }
-        self.layout.write(&[Change::Committed(log.committed)])?;
+        self.layout().write(&[Change::Committed(log.committed)])?;
         self.make_durable()
     }
 
@@ -157,36 +172,42 @@ impl<T: Trees> LogDisk<T> {
         if self.journal.writes() == 0 || !self.has_space()? {
             return Ok(());
         }
-        catch_up(&mut self.layout, self.journal.hand_over())?;
+        self.journal.hand_over().write_to(self.layout())?;
         self.make_durable()
     }
 
     pub(super) fn make_durable(&mut self) -> io::Result<()> {
         #[cfg(test)]
-        if self.layout.trees.control().leave_out {
-            return self.layout.trees.sync();
+        let control = self.drain.layout().map(|it| it.trees.control()).unwrap_or_default();
+        #[cfg(test)]
+        if control.leave_out {
+            return self.layout().trees.sync();
         }
         if self.journal.writes() > 0 {
             self.journal.sync()?;
+        } else if let Some(layout) = self.drain.layout() {
+            layout.sync_and_tidy()?;
+            self.journal.begin_anew(layout);
         } else {
-            self.layout.sync_and_tidy()?;
-            self.journal.begin_anew();
+            return Err(io::Error::other("sled was written to while the drain had it"));
         }
-        self.mark.note(self.layout.writes + self.journal.writes())?;
+        self.drain.lacks_space = false;
+        self.mark.note(self.journal.last_write())?;
         #[cfg(test)]
-        self.layout.trees.control().after_sync();
+        control.after_sync();
         Ok(())
     }
 }
 
 impl<T: Trees> Drop for LogDisk<T> {
-    /// Releases that know no journal can take over the directory of a replica that has stopped in good order. A simulated process is
-    /// also dropped when it is killed.
+    /// Earlier releases read no journal, or only its first half, so a replica that stops in good order leaves it empty. A simulated
+    /// process is also dropped when it is killed.
     fn drop(&mut self) {
-        if self.directory.mount().is_none()
-            && let Err(error) = self.empty_journal()
+        if self.location.directory.mount().is_none()
+            && self.drain.layout().is_some()
+            && let Err(error) = self.empty_journal().and_then(|()| self.drain.finish())
         {
-            tracing::warn!(%error, "the latest entries stay in the journal until the next start");
+            tracing::warn!(%error, "the latest entries stay outside sled until the next start");
         }
     }
 }
@@ -221,16 +242,7 @@ pub(super) fn load<T: Trees>(
     recovered.entries.extend_from_slice(&backlog.entries);
     recovered.committed = backlog.committed.or(recovered.committed);
     recovered.vote = backlog.vote.or(recovered.vote);
-    catch_up(&mut layout, backlog)?;
+    backlog.write_to(&mut layout)?;
     layout.sync_and_tidy()?;
     Ok((layout, recovered))
-}
-
-/// A write of its own, under the number of the backlog's last: from then on the journal no longer counts, and a truncation may follow.
-fn catch_up<T: Trees>(layout: &mut Layout<T>, backlog: Backlog) -> io::Result<()> {
-    let Some(skipped) = backlog.writes.checked_sub(1) else {
-        return Ok(());
-    };
-    layout.writes += skipped;
-    layout.write(&backlog.into_changes())
 }

@@ -1,17 +1,20 @@
 //! A short way to the disk for small appends: one write into a file that never grows, and one sync.
 //!
 //! A flush of sled wakes its pool of threads, waits for the device, and then needs our sync of a growing file. So sled gets small
-//! appends in bulk: when the journal is full, before any other change, when the store is closed, and at a start after a crash.
+//! appends in bulk. The file has two halves: when one is full, it is sealed for the `drain`, and appends continue in the other.
+//! Before [`Format::Packed`], and in releases up to 0.6.0, only the first half is used. Each half holds
 //!
 //! ```text
 //! records × (length u32 | value of meta: number of the write, committed id, record of the log, [vote, [last id]]) | 0 u32
 //! ```
-//! Only [`Format::Packed`] has votes here. Its backlog takes sled two syncs, for which an election should not wait. Each of
-//! its records repeats the vote and the id of the log's last entry, so that damage to an earlier record can be repaired.
+//! Only [`Format::Packed`] has votes here. Each of its records repeats the vote and the id of the log's last entry, so that damage
+//! to an earlier record can be repaired.
 //!
-//! Records count as long as their numbers follow that of sled's last write. The file is begun anew only when sled has made them durable.
+//! Records count as long as their numbers follow that of sled's last write, from either half into the other. A half is overwritten
+//! only when sled has made its records durable.
 
 use std::io;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
 
@@ -19,15 +22,13 @@ use super::Change;
 use super::codec::{decode_record, decode_value, encode_record, encode_value, frames};
 use super::damage::damaged;
 use super::keys::Format;
-use super::layout::{Layout, OpenError, Trees, VALUE_BYTES_MAX};
+use super::layout::{Layout, OpenError, SLED_BYTES_MAX, Trees, VALUE_BYTES_MAX};
 use crate::storage::directory::{Directory, File};
 use crate::types::type_config::{Entry, LogId, Vote, payload_bytes};
 
 pub(super) const JOURNAL_FILE: &str = "journal";
-/// Large enough that emptying it is a small part of what appends of some ten kB cost.
-const JOURNAL_BYTES: usize = 512 << 10;
-/// About what sled takes with one sync, so that no append waits long for the journal to be emptied. Packed entries do not count.
-const SLED_BYTES_MAX: usize = 48 << 10;
+/// Large enough that emptying it is a small part of what appends of some ten kB cost. Tests get to see many drains.
+const HALF_BYTES: usize = if cfg!(test) { 128 << 10 } else { 512 << 10 };
 /// Follows the last record, so that nothing is looked for in what is left of older ones, which users have filled.
 const END: [u8; 4] = [0; 4];
 
@@ -60,9 +61,30 @@ impl Backlog {
     /// What was written after sled's write of this number. If the last record is unreadable, the mark tells whether it was torn or
     /// is damaged.
     pub(super) fn read(directory: &Directory, after: u64) -> Result<Self, OpenError> {
-        let bytes = directory.read(JOURNAL_FILE)?.unwrap_or_default();
+        Self::parse(&directory.read(JOURNAL_FILE)?.unwrap_or_default(), after)
+    }
+
+    pub(super) fn parse(file: &[u8], after: u64) -> Result<Self, OpenError> {
+        let (first, second) = file.split_at(file.len().min(HALF_BYTES));
+        let from_first = Self::follow(frames(first).chain(frames(second)), after)?;
+        let from_second = Self::follow(frames(second).chain(frames(first)), after)?;
+        Ok(std::cmp::max_by_key(from_second, from_first, |backlog| backlog.writes))
+    }
+
+    /// The latest writes, whatever sled has, and the number of the last one.
+    pub(super) fn newest(file: &[u8]) -> Option<(u64, Self)> {
+        let chains = file.chunks(HALF_BYTES).filter_map(|half| {
+            let start = |(count, stored)| decode(stored)?.0.0.checked_sub(count);
+            let after = (1..).zip(frames(half)).find_map(start)?;
+            let backlog = Self::parse(file, after).ok()?;
+            Some((after + backlog.writes, backlog))
+        });
+        chains.max_by_key(|(number, backlog)| (*number, backlog.writes))
+    }
+
+    fn follow<'a>(records: impl Iterator<Item = &'a [u8]>, after: u64) -> Result<Self, OpenError> {
         let mut backlog = Backlog::default();
-        for (count, stored) in (1..).zip(frames(&bytes)) {
+        for (count, stored) in (1..).zip(records) {
             let Some(((number, committed, entries), vote, last)) = decode(stored) else {
                 backlog.is_torn = true;
                 continue;
@@ -107,37 +129,71 @@ impl Backlog {
         self.vote = later.vote.or(self.vote);
     }
 
-    pub(super) fn into_changes(self) -> Vec<Change> {
+    /// A write of its own, under the number of the backlog's last: from then on its records no longer count, and a truncation may
+    /// follow.
+    pub(super) fn write_to(self, layout: &mut Layout<impl Trees>) -> io::Result<()> {
+        let Some(skipped) = self.writes.checked_sub(1) else {
+            return Ok(());
+        };
+        layout.writes += skipped;
         let committed = self.committed.map(|id| Change::Committed(Some(id)));
         let changes = [
             self.vote.map(Change::Vote),
             Some(Change::Append(self.entries)),
             committed,
         ];
-        changes.into_iter().flatten().collect()
+        layout.write(&Vec::from_iter(changes.into_iter().flatten()))
     }
+}
+
+/// The backlog of the full half, until sled has made all of it durable. Clones are the same.
+#[derive(Clone, Default)]
+pub(super) struct Sealed(Arc<Mutex<Option<Backlog>>>);
+
+impl Sealed {
+    /// Never held during I/O: appends take it too.
+    pub(super) fn lock(&self) -> MutexGuard<'_, Option<Backlog>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// The log after its last write. Kept here, because the drain may have the layout.
+#[derive(Default)]
+struct Tip {
+    number: u64,
+    format: Format,
+    vote: Option<Vote>,
+    last: Option<LogId>,
 }
 
 pub(super) struct Journal {
     file: File,
-    /// Where the next record goes; `None` while sled has something that is not durable.
+    /// Where the current half begins.
+    start: usize,
+    /// Where in it the next record goes; `None` while sled has something that is not durable.
     offset: Option<usize>,
-    /// About how much of the backlog sled will have to hold itself.
+    /// About how much of the backlog sled will have to take while a write waits.
     sled_bytes: usize,
+    /// Of the current half.
     backlog: Backlog,
+    sealed: Sealed,
+    tip: Tip,
 }
 
 impl Journal {
-    /// Gives the file its whole length. The caller makes that durable, and all that sled has, before the first append.
+    /// Gives the file its whole length. The caller makes that durable, and all that sled has, before [`Journal::begin_anew`].
     pub(super) fn open(directory: &Directory) -> io::Result<Self> {
         let file = directory.open_or_create(JOURNAL_FILE)?;
         let length = file.len()?;
-        file.write_at(length, &vec![0; JOURNAL_BYTES.saturating_sub(length as usize)])?;
+        file.write_at(length, &vec![0; (2 * HALF_BYTES).saturating_sub(length as usize)])?;
         Ok(Journal {
             file,
-            offset: Some(0),
+            start: 0,
+            offset: None,
             sled_bytes: 0,
             backlog: Backlog::default(),
+            sealed: Sealed::default(),
+            tip: Tip::default(),
         })
     }
 
@@ -147,14 +203,23 @@ impl Journal {
             .is_some_and(|bytes| bytes != vec![0; bytes.len()]))
     }
 
-    /// Writes that sled does not have.
+    /// Writes in the current half. If there are none, sled has everything.
     pub(super) fn writes(&self) -> u64 {
         self.backlog.writes
     }
 
+    /// Number of the log's last write.
+    pub(super) fn last_write(&self) -> u64 {
+        self.tip.number
+    }
+
+    pub(super) fn sealed(&self) -> Sealed {
+        self.sealed.clone()
+    }
+
     /// Writes the changes, if they are appends or votes that fit. Says whether it has.
-    pub(super) fn append(&mut self, changes: &[Change], layout: &Layout<impl Trees>) -> io::Result<bool> {
-        let (number, format) = (layout.writes + self.writes() + 1, layout.format);
+    pub(super) fn append(&mut self, changes: &[Change]) -> io::Result<bool> {
+        let (number, format) = (self.tip.number + 1, self.tip.format);
         let Some(write) = Backlog::of(changes, format) else {
             return Ok(false);
         };
@@ -165,8 +230,8 @@ impl Journal {
             Format::Packed => true,
         };
         let (payload, aside) = (sizes().sum::<usize>(), sizes().filter(is_aside).sum::<usize>());
-        let is_small = payload <= JOURNAL_BYTES / 4 && payload - aside <= SLED_BYTES_MAX / 4;
-        let Some(offset) = self.offset.filter(|_| is_small) else {
+        let is_small = payload <= HALF_BYTES / 4 && payload - aside <= SLED_BYTES_MAX / 4;
+        let Some(mut offset) = self.offset.filter(|_| is_small) else {
             return Ok(false);
         };
         let record: Record = (
@@ -174,40 +239,60 @@ impl Journal {
             write.committed,
             encode_record(&write.entries).map_err(io::Error::other)?.into(),
         );
-        let vote = write
-            .vote
-            .or(self.backlog.vote)
-            .or(layout.vote)
-            .filter(|_| format == Format::Packed);
-        let last = write.entries.last().or(self.backlog.entries.last());
-        let last = last.map(|entry| entry.log_id).or_else(|| layout.last());
+        let vote = write.vote.or(self.tip.vote).filter(|_| format == Format::Packed);
+        let last = write.entries.last().map(|entry| entry.log_id).or(self.tip.last);
         let record = vote.map_or_else(|| encode_value(&record), |vote| encode_value(&(&record, vote, last)));
         let record = record.map_err(io::Error::other)?;
         let bytes = [&(record.len() as u32).to_le_bytes()[..], &record, &END].concat();
         let sled_bytes = self.sled_bytes + bytes.len() - END.len() - aside;
-        if offset + bytes.len() > JOURNAL_BYTES || (format != Format::Packed && sled_bytes > SLED_BYTES_MAX) {
+        if bytes.len() > HALF_BYTES || (format != Format::Packed && sled_bytes > SLED_BYTES_MAX) {
             return Ok(false);
         }
-        self.file.write_at(offset as u64, &bytes)?;
+        if offset + bytes.len() > HALF_BYTES {
+            if format != Format::Packed || !self.seal() {
+                return Ok(false);
+            }
+            offset = 0;
+        }
+        self.file.write_at((self.start + offset) as u64, &bytes)?;
         self.offset = Some(offset + bytes.len() - END.len());
         self.sled_bytes = sled_bytes;
         self.backlog.extend(write);
+        (self.tip.number, self.tip.vote, self.tip.last) = (number, vote, last);
         Ok(true)
+    }
+
+    /// Turns to the other half, unless the drain still needs it.
+    fn seal(&mut self) -> bool {
+        let mut sealed = self.sealed.lock();
+        if sealed.is_some() {
+            return false;
+        }
+        *sealed = Some(std::mem::take(&mut self.backlog));
+        self.start = HALF_BYTES - self.start;
+        true
     }
 
     pub(super) fn sync(&self) -> io::Result<()> {
         self.file.sync()
     }
 
-    /// Nothing is appended until [`Journal::begin_anew`].
+    /// The backlog of both halves; the drain must not be running. Nothing is appended until [`Journal::begin_anew`].
     pub(super) fn hand_over(&mut self) -> Backlog {
         self.offset = None;
-        std::mem::take(&mut self.backlog)
+        let mut backlog = self.sealed.lock().take().unwrap_or_default();
+        backlog.extend(std::mem::take(&mut self.backlog));
+        backlog
     }
 
     /// sled has made durable what it was handed.
-    pub(super) fn begin_anew(&mut self) {
-        self.offset = Some(0);
-        self.sled_bytes = 0;
+    pub(super) fn begin_anew(&mut self, layout: &Layout<impl Trees>) {
+        (self.start, self.offset, self.sled_bytes) = (0, Some(0), 0);
+        self.tip = Tip {
+            number: layout.writes,
+            format: layout.format,
+            vote: layout.vote,
+            last: layout.last(),
+        };
     }
 }

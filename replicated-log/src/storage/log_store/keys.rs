@@ -35,7 +35,7 @@ pub(crate) enum Format {
     LargeInParts = 2,
     /// A large entry may also be one value, which the trees set aside.
     LargeAside = 4,
-    /// Such a value may hold many entries, and the journal also takes votes.
+    /// A record of any size may hold many entries, and the journal also takes votes.
     Packed = 7,
 }
 

@@ -1,4 +1,4 @@
-//! Values that are too large for sled lie in files beside it, and sled holds their places.
+//! Values that are too large for sled, or that a write could not wait for it to take, lie in files beside it. sled holds their places.
 //!
 //! sled writes each value some five times, and needs a sync for each 72 KiB (`sled/trees.rs`). Here a value is written once, and one sync is
 //! enough for any number of them.
@@ -174,6 +174,11 @@ impl LargeValues {
     /// sled was told to forget it.
     pub(super) fn forget(&mut self, place: Place) {
         self.known.entry(place.file).and_modify(|count| *count -= 1);
+    }
+
+    /// The next value begins another file.
+    pub(super) fn close_newest(&mut self) {
+        self.newest = None;
     }
 
     /// Removes the files that nothing points into. All that sled was told has to be durable.

@@ -1,23 +1,31 @@
 //! How the log lies in two ordered maps, whatever gives them: sled, or the simulated disk.
 //!
-//! `keys` names trees and keys, `codec` the records. One value holds all entries that were flushed together, but at most
-//! [`VALUE_BYTES_MAX`]: a key per entry is bound by the CPU at some ten thousand entries per second, and what sled writes
-//! in one piece must stay small (`sled/trees.rs` says why). An entry that is larger by itself lies in several values, or from
-//! [`Format::LargeAside`] on in one that is set aside (`large`). From [`Format::Packed`] on, small entries share such a value too.
+//! `keys` names trees and keys, `codec` the records. A record holds entries that were written together, because a key per entry
+//! is bound by the CPU at some ten thousand entries per second. It is split into values of at most [`VALUE_BYTES_MAX`], because
+//! what sled writes in one piece must stay small (`sled/trees.rs` says why), or is one value that is set aside (`large`):
+//!
+//! | format | a record of several entries | set aside |
+//! | --- | --- | --- |
+//! | [`Format::LargeInParts`] | one value | nothing |
+//! | [`Format::LargeAside`] | one value | an entry that exceeds a value |
+//! | [`Format::Packed`] | any number of values | an entry with a [large command](is_large), and overflow until it is moved (`upkeep`) |
 //!
 //! The steps of a write are ordered so that a crash after any of them leaves a log without a gap. A record counts while its first
 //! part is there, which is written last and removed first. Nothing here makes anything durable.
 
 mod loading;
+mod upkeep;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 
 use bytes::Bytes;
+use openraft::EntryPayload;
 use planted::{Bug, is_planted};
 
 pub(crate) use self::loading::{OpenError, check_node};
 pub(super) use self::loading::{check_identity, last_write, load, read_meta, read_record, stored_identity};
+use self::upkeep::Move;
 use super::codec::{PART_HEADER_BYTES, RecordError, encode_record, encode_value, entry_bytes, split_record};
 use super::keys::{Format, LogKey};
 use super::large::{LargeValues, Place};
@@ -34,8 +42,14 @@ pub(super) const VALUE_BYTES_MAX: usize = 3 << 10;
 /// Bytes of one of 8f52d2f.
 const FORMER_VALUE_BYTES_MAX: usize = 96 << 10;
 
-/// Bytes of a record of several entries that is set aside. A truncation reads and writes one again.
+/// Bytes of a record of several entries in [`Format::Packed`]. A truncation reads and writes one again.
 const PACKED_BYTES_MAX: usize = 1 << 20;
+
+/// The largest command that sled stores. The master's ZooKeeper store makes one command of up to 128 KiB of requests.
+pub(super) const COMMAND_BYTES_MAX: usize = 256 << 10;
+
+/// About what sled takes with one sync. No write waits for it to take more.
+pub(super) const SLED_BYTES_MAX: usize = 48 << 10;
 
 /// Entries of one record at most, so that purge and truncation work on small pieces.
 const RECORD_ENTRIES_MAX: usize = 4096;
@@ -70,7 +84,7 @@ pub(crate) trait Trees: Sized + Send + 'static {
     fn log_value(&self, key: &LogKey) -> io::Result<Option<Bytes>>;
 
     /// All keys and values of the log, in order.
-    fn log_values(&self) -> impl Iterator<Item = io::Result<(Bytes, Bytes)>>;
+    fn log_values(&self) -> impl DoubleEndedIterator<Item = io::Result<(Bytes, Bytes)>>;
 
     /// Sets keys beside the log in one atomic step.
     fn set_meta(&mut self, values: Vec<(&'static str, Vec<u8>)>) -> io::Result<()>;
@@ -89,6 +103,14 @@ struct Record {
     parts: u16,
 }
 
+/// How a record becomes values.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Packing {
+    InParts,
+    /// One value, which is set aside if it is too large.
+    Whole,
+}
+
 /// Writes changes into the trees.
 pub(super) struct Layout<T> {
     pub(super) trees: T,
@@ -101,6 +123,13 @@ pub(super) struct Layout<T> {
     records: BTreeMap<u64, Record>,
     /// Index up to which (inclusive) entries are purged; their records are removed write by write.
     purged_upto: Option<u64>,
+    /// First indexes of the records that are set aside although sled could store them.
+    overflow: BTreeSet<u64>,
+    moving: Option<Move>,
+    /// Parts that belong to no record any more.
+    leftovers: BTreeSet<LogKey>,
+    /// Values to remove before more are drained, so that the trees shrink also under load.
+    removals_due: usize,
     /// Whether there are values that this version would have split.
     pub(super) has_larger_values: bool,
 }
@@ -150,6 +179,7 @@ impl<T: Trees> Layout<T> {
     }
 
     fn change_log(&mut self, key: LogKey, value: Option<Vec<u8>>) -> io::Result<()> {
+        self.leftovers.remove(&key);
         if let Some(place) = self
             .trees
             .change_log(key, value)?
@@ -173,18 +203,31 @@ impl<T: Trees> Layout<T> {
         self.trees.set_meta(vec![(keys::FORMAT, vec![self.format as u8])])
     }
 
+    /// Appends for a write that waits.
     fn append(&mut self, entries: &[Entry]) -> io::Result<usize> {
-        self.remove_replaced()?;
-        self.put_records(entries)
+        let ordinary = entries.iter().filter(|entry| !is_large(entry));
+        let packing = match self.format {
+            Format::Packed if ordinary.map(entry_bytes).sum::<usize>() <= SLED_BYTES_MAX => Packing::InParts,
+            _ => Packing::Whole,
+        };
+        self.append_packed(entries, packing)
     }
 
     /// Writes the entries as records and says how many values they take.
-    fn put_records(&mut self, mut entries: &[Entry]) -> io::Result<usize> {
+    fn append_packed(&mut self, entries: &[Entry], packing: Packing) -> io::Result<usize> {
+        self.remove_replaced()?;
         let mut values = Vec::new();
-        while !entries.is_empty() {
-            let count = self.add_record(&entries[..record_length(entries, self.record_bytes_max())], &mut values)?;
-            entries = &entries[count..];
+        for mut run in entries.chunk_by(|one, next| is_large(one) == is_large(next)) {
+            let packing = if is_large(&run[0]) { Packing::Whole } else { packing };
+            while !run.is_empty() {
+                let fitting = &run[..record_length(run, self.record_bytes_max())];
+                run = &run[self.add_record(fitting, packing, &mut values)?..];
+            }
         }
+        self.put_values(values)
+    }
+
+    fn put_values(&mut self, mut values: Vec<(LogKey, Vec<u8>)>) -> io::Result<usize> {
         if self.format >= Format::LargeAside {
             let values = values.iter_mut().map(|(_, value)| value);
             self.large
@@ -194,12 +237,20 @@ impl<T: Trees> Layout<T> {
         for (key, value) in values {
             self.change_log(key, Some(value))?;
         }
+        if self.has_garbage() {
+            self.removals_due += 2 * count;
+        }
         Ok(count)
     }
 
     /// Adds the values of one record, in the order in which they have to be written. It has as many of these entries as fit into one
-    /// value and at least one; says how many.
-    fn add_record(&mut self, mut entries: &[Entry], values: &mut Vec<(LogKey, Vec<u8>)>) -> io::Result<usize> {
+    /// record and at least one; says how many.
+    fn add_record(
+        &mut self,
+        mut entries: &[Entry],
+        packing: Packing,
+        values: &mut Vec<(LogKey, Vec<u8>)>,
+    ) -> io::Result<usize> {
         let mut bytes = encode_record(entries).map_err(codec_error)?;
         while bytes.len() > self.record_bytes_max() && entries.len() > 1 {
             entries = &entries[..entries.len() / 2];
@@ -209,10 +260,14 @@ impl<T: Trees> Layout<T> {
             return Ok(0);
         };
         let (first_index, last) = (first.log_id.index, last.log_id);
-        let part_bytes = match self.format {
-            Format::LargeInParts => value_bytes_max(),
-            Format::LargeAside | Format::Packed => bytes.len(),
+        let part_bytes = match (self.format, packing) {
+            (Format::LargeInParts, _) => value_bytes_max(),
+            (_, Packing::InParts) => VALUE_BYTES_MAX,
+            (_, Packing::Whole) => bytes.len(),
         };
+        if part_bytes > VALUE_BYTES_MAX && self.format >= Format::LargeAside && !entries.iter().any(is_large) {
+            self.overflow.insert(first_index);
+        }
         let split = split_record(bytes, part_bytes);
         let parts = u16::try_from(split.len()).expect("checked by split_record");
         values.extend((0..parts).map(|part| keys::log_key(first_index, part)).zip(split).rev());
@@ -229,8 +284,26 @@ impl<T: Trees> Layout<T> {
     }
 
     fn remove_record(&mut self, first_index: u64) -> io::Result<()> {
+        let parts = self.forget_record(first_index);
+        self.change_log(keys::log_key(first_index, 0), None)?;
+        self.discard((1..parts).map(|part| keys::log_key(first_index, part)))
+    }
+
+    /// Returns the number of its parts, also of those that a move has written.
+    fn forget_record(&mut self, first_index: u64) -> u16 {
+        self.overflow.remove(&first_index);
+        let moved = self.moving.take_if(|moving| moving.first_index == first_index);
         let parts = self.records.remove(&first_index).map_or(0, |record| record.parts);
-        (0..parts).try_for_each(|part| self.change_log(keys::log_key(first_index, part), None))
+        moved.map_or(parts, |moved| moved.parts)
+    }
+
+    /// Removes parts that belong to no record: in the background, unless a release that rejects them may come next.
+    fn discard(&mut self, mut keys: impl Iterator<Item = LogKey>) -> io::Result<()> {
+        if self.format < Format::Packed {
+            return keys.try_for_each(|key| self.change_log(key, None));
+        }
+        self.leftovers.extend(keys);
+        Ok(())
     }
 
     /// Deletes from the end backwards, so that a crash in between leaves no gap; then writes the kept front of the
@@ -250,8 +323,12 @@ impl<T: Trees> Layout<T> {
             if kept.is_empty() {
                 self.remove_record(first_index)?;
             } else {
-                // A record of several entries is one value, and one of fewer entries takes its place.
-                self.put_records(&kept)?;
+                // One value takes the place of the first part, so that the record is replaced atomically.
+                let (parts, mut values) = (self.forget_record(first_index), Vec::new());
+                let count = self.add_record(&kept, Packing::Whole, &mut values)?;
+                assert_eq!(count, kept.len(), "a part of a record fits into a record");
+                self.put_values(values)?;
+                self.discard((1..parts).map(|part| keys::log_key(first_index, part)))?;
             }
         }
         Ok(())
@@ -283,14 +360,24 @@ impl<T: Trees> Layout<T> {
     /// Begins no further record once so many values are removed.
     fn remove_purged(&mut self, mut values: usize) -> io::Result<()> {
         while values > 0
-            && let Some((&first_index, &record)) = self.records.first_key_value()
-            && Some(record.last.index) <= self.purged_upto
+            && let Some((first_index, record)) = self.first_if_purged()
         {
             self.remove_record(first_index)?;
             values = values.saturating_sub(record.parts.into());
         }
         Ok(())
     }
+
+    fn first_if_purged(&self) -> Option<(u64, Record)> {
+        let (&first_index, &record) = self.records.first_key_value()?;
+        (Some(record.last.index) <= self.purged_upto).then_some((first_index, record))
+    }
+}
+
+/// Whether one of its commands is too large for sled. A batch of small commands is not, whatever its size.
+fn is_large(entry: &Entry) -> bool {
+    matches!(&entry.payload, EntryPayload::Normal(group)
+        if group.bytes() > COMMAND_BYTES_MAX && group.commands().iter().any(|it| it.len() > COMMAND_BYTES_MAX))
 }
 
 fn value_bytes_max() -> usize {
@@ -300,8 +387,8 @@ fn value_bytes_max() -> usize {
     }
 }
 
-/// How many of the entries may fit into one value; at least one.
-fn record_length(entries: &[Entry], bytes_max: usize) -> usize {
+/// How many of the entries may fit into so many bytes; at least one.
+pub(super) fn record_length(entries: &[Entry], bytes_max: usize) -> usize {
     let mut bytes = 0;
     let fitting = entries.iter().take(RECORD_ENTRIES_MAX).take_while(|entry| {
         bytes += entry_bytes(entry);

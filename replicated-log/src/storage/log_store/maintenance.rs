@@ -27,6 +27,8 @@ pub(crate) fn create(directory: &Directory, node: &NodeRecord, log: &Recovered) 
 /// What the writer does after a pause.
 pub(super) enum Resume {
     Continue,
+    /// Only the journal is written until the sender is dropped.
+    Hold(oneshot::Receiver<()>),
     /// The files were replaced.
     Reopen,
     Fail(io::Error),
@@ -96,7 +98,8 @@ impl LogStore {
 
     pub(crate) async fn checkpoint(&self, data: &Directory) -> io::Result<Checkpoint> {
         let log = data.child(LOG);
-        self.between_writes(move || (Checkpoint::take(&log), Resume::Continue))
+        let (hold, released) = oneshot::channel();
+        self.between_writes(move || (Checkpoint::take(&log, hold), Resume::Hold(released)))
             .await
     }
 

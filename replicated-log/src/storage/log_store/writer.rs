@@ -96,8 +96,9 @@ impl Writer {
     /// A writer on a thread of its own, for a disk that blocks.
     pub(super) fn on_thread(disk: impl Disk) -> io::Result<Self> {
         let (writer, work) = Self::new(disk);
-        // For its timers only; nothing else ever runs there.
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build()?;
+        // For its timers and the drain's thread; nothing else ever runs there.
+        let mut builder = tokio::runtime::Builder::new_current_thread();
+        let runtime = builder.enable_time().thread_name("log-drain").build()?;
         std::thread::Builder::new()
             .name("log-writer".into())
             .spawn(move || runtime.block_on(work))?;
@@ -242,19 +243,46 @@ impl<D: Disk> WriterLoop<D> {
             changes.clear();
             for done in waiting.drain(..) {
                 match done {
-                    Done::Pause(work) if result.is_ok() => self.resume(work()),
+                    Done::Pause(work) if result.is_ok() => self.pause(work).await,
                     done => done.complete(result.as_ref().copied().map_err(String::as_str)),
                 }
             }
         }
-        if matches!(&*self.health.peek(), StorageHealth::Failed(_)) {
+        self.stop_drain().await;
+        if self.has_failed() {
             self.disk.abandon();
         }
     }
 
+    fn has_failed(&self) -> bool {
+        matches!(&*self.health.peek(), StorageHealth::Failed(_))
+    }
+
+    async fn stop_drain(&mut self) {
+        if let Err(error) = self.disk.interrupt_drain().await {
+            self.fail(&error);
+        }
+    }
+
+    /// Lets the disk drain until there is a job.
+    async fn next_job(&mut self) -> Option<Queued> {
+        while !self.has_failed() {
+            tokio::select! {
+                // The drain first, so that it starts also while jobs are always waiting.
+                biased;
+                drained = self.disk.drain() => if let Err(error) = drained {
+                    self.fail(&error);
+                },
+                job = self.queue.recv() => return job,
+            }
+        }
+        self.stop_drain().await;
+        self.queue.recv().await
+    }
+
     /// Waits for a job, then takes all that are queued. False when nobody can queue any more.
     async fn collect(&mut self, changes: &mut Vec<Change>, waiting: &mut Vec<Done>) -> bool {
-        let Some(first) = self.queue.recv().await else {
+        let Some(first) = self.next_job().await else {
             return false;
         };
         let mut next = Some(first);
@@ -285,9 +313,13 @@ impl<D: Disk> WriterLoop<D> {
         Ok(())
     }
 
-    fn resume(&mut self, resume: Resume) {
-        let resumed = match resume {
+    async fn pause(&mut self, work: impl FnOnce() -> Resume) {
+        let resumed = match self.disk.settle().await.map_or_else(Resume::Fail, |()| work()) {
             Resume::Continue => Ok(()),
+            Resume::Hold(released) => {
+                self.disk.hold(released);
+                Ok(())
+            }
             Resume::Reopen => self.disk.reopen(),
             Resume::Fail(error) => Err(error),
         };
@@ -304,10 +336,12 @@ impl<D: Disk> WriterLoop<D> {
     }
 
     async fn write_durably(&mut self, changes: &[Change]) -> io::Result<()> {
-        let was_checked = self.space_checked.is_some_and(|at| at.elapsed() < SPACE_INTERVAL);
-        if !(was_checked && self.disk.write_in_place(changes)?) {
+        if self.space_checked.is_none_or(|at| at.elapsed() >= SPACE_INTERVAL) {
             self.wait_for_space().await?;
-            self.space_checked = Some(Instant::now());
+        }
+        if !self.disk.write_in_place(changes)? {
+            self.disk.interrupt_drain().await?;
+            self.wait_for_space().await?;
             self.disk.write(changes)?;
         }
         self.disk.sync().await
@@ -333,6 +367,7 @@ impl<D: Disk> WriterLoop<D> {
             tracing::info!("the disk has space again");
             self.health.send_replace(StorageHealth::Working);
         }
+        self.space_checked = Some(Instant::now());
         Ok(())
     }
 }

@@ -1,7 +1,7 @@
 //! Reading the log back: whose it is, whether it is whole, and what it holds. Anything unexpected is an error;
 //! nothing is ever repaired here.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 
 use bytes::Bytes;
@@ -11,7 +11,7 @@ use super::super::codec::{decode_record, decode_value, encode_value, parse_part}
 use super::super::keys::{Format, LogKey};
 use super::super::large::{LargeValues, Place};
 use super::super::{NodeRecord, Recovered, keys};
-use super::{Layout, Record, Trees, VALUE_BYTES_MAX, record_error};
+use super::{Layout, Record, Trees, VALUE_BYTES_MAX, is_large, record_error};
 use crate::types::type_config::{Entry, LogId};
 
 /// Why the store cannot be used.
@@ -141,25 +141,20 @@ pub(in super::super) fn read_meta(trees: &impl Trees) -> Result<Recovered, OpenE
     })
 }
 
-/// Reads and checks everything, and removes what is left of records that a crash kept from being written or removed.
-pub(in super::super) fn load<T: Trees>(
-    mut trees: T,
-    mut large: LargeValues,
-) -> Result<(Layout<T>, Recovered), OpenError> {
+/// Reads and checks everything, and discards what is left of records that a crash kept from being written or removed.
+pub(in super::super) fn load<T: Trees>(trees: T, mut large: LargeValues) -> Result<(Layout<T>, Recovered), OpenError> {
     let mut recovered = read_meta(&trees)?;
     let (format, purged_upto) = (recovered.format, recovered.purged.map(|purged| purged.index));
     let Log {
         records,
         entries,
         unfinished,
+        overflow,
         has_larger_values,
     } = read_log(&trees, &mut large, purged_upto)?;
-    for key in unfinished {
-        trees.change_log(key, None)?;
-    }
     recovered.entries = entries;
     check_continuity(&recovered)?;
-    let layout = Layout {
+    let mut layout = Layout {
         format,
         vote: recovered.vote,
         writes: last_write(&trees)?.0,
@@ -167,8 +162,13 @@ pub(in super::super) fn load<T: Trees>(
         trees,
         records,
         purged_upto,
+        overflow,
+        moving: None,
+        leftovers: BTreeSet::new(),
+        removals_due: 0,
         has_larger_values: has_larger_values && format == Format::LargeInParts,
     };
+    layout.discard(unfinished.into_iter())?;
     if layout.is_replaced() {
         recovered.entries.clear();
     }
@@ -192,6 +192,7 @@ struct Log {
     entries: Vec<Entry>,
     /// Parts of records without a first one.
     unfinished: Vec<LogKey>,
+    overflow: BTreeSet<u64>,
     /// See [`Layout::has_larger_values`].
     has_larger_values: bool,
 }
@@ -203,7 +204,7 @@ fn read_log(trees: &impl Trees, large: &mut LargeValues, purged_upto: Option<u64
     let mut expected = (0, 0);
     for item in trees.log_values() {
         let (key, stored) = item?;
-        Place::parse(&stored).into_iter().for_each(|place| large.count(place));
+        let is_aside = Place::parse(&stored).map(|place| large.count(place)).is_some();
         let value = large.resolve(stored)?;
         let damaged =
             |reason: String| OpenError::Damaged(format!("log record {:?}: {reason}", keys::parse_log_key(&key)));
@@ -229,6 +230,9 @@ fn read_log(trees: &impl Trees, large: &mut LargeValues, purged_upto: Option<u64
             _ => read_record(trees, large, first_index),
         };
         let found = found.map_err(|error| damaged(error.to_string()))?;
+        if is_aside && !found.iter().any(is_large) {
+            log.overflow.insert(first_index);
+        }
         log.add(found, parts, purged_upto).map_err(damaged)?;
     }
     if expected.1 != 0 {

@@ -8,6 +8,7 @@ use std::time::Duration;
 use rand_xoshiro::SplitMix64;
 use rand_xoshiro::rand_core::{RngCore, SeedableRng};
 
+use super::super::journal::JOURNAL_FILE;
 use super::super::layout::TREES_FILE;
 use super::super::mark::MARK_FILE;
 use super::files::NameChange;
@@ -222,9 +223,11 @@ impl MemoryStore {
             .filter(|_| random.coin())
             .unwrap_or_else(|| Path::new(LOG).join(TREES_FILE));
         let note = self.edit_file(&Path::new(LOG).join(MARK_FILE), |note| note.first_chunk().copied())??;
+        let journal = self.edit_file(&Path::new(LOG).join(JOURNAL_FILE), |journal| journal.clone());
+        let journal = journal.unwrap_or_default();
         self.edit_file(&path, |bytes| {
             let length = match path.ends_with(TREES_FILE) {
-                true => super::trees::needed_length(bytes, u64::from_le_bytes(note)),
+                true => super::trees::needed_length(bytes, &journal, u64::from_le_bytes(note)),
                 false => bytes.len(),
             };
             let bit = random.below(length * 8);

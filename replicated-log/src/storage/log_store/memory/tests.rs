@@ -1,5 +1,6 @@
 //! What each fault does to a store, and what it must never do.
 
+mod drain;
 mod power_loss;
 mod snapshots;
 

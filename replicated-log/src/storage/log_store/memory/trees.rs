@@ -9,6 +9,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::super::codec::{PART_HEADER_BYTES, decode_value, encode_value, frame, frames};
+use super::super::journal::Backlog;
 use super::super::keys::{self, LogKey};
 use super::super::layout::{OpenError, TREES_FILE, Trees, VALUE_BYTES_MAX};
 use super::{Inode, Mount};
@@ -31,17 +32,19 @@ impl Step {
 }
 
 /// How much of the file a start needs if this write was noted. The rest may count as torn, or also be in the journal.
-pub(super) fn needed_length(file: &[u8], noted: u64) -> usize {
-    let (mut needed, mut end) = (0, 0);
+pub(super) fn needed_length(file: &[u8], journal: &[u8], noted: u64) -> usize {
+    let (mut needed, mut end, mut previous) = (0, 0, 0);
+    // A half that has drained keeps its records until it is overwritten.
+    let is_in_journal = |after: u64| Backlog::parse(journal, after).is_ok_and(|it| after + it.writes >= noted);
     for bytes in frames(file) {
         end += size_of::<u32>() + bytes.len();
         let meta = decode_value::<Step>(bytes).unwrap_or_default().meta;
-        let is_earlier = |(key, value): &(String, Bytes)| {
-            key == keys::WRITES && decode_value(value).is_ok_and(|write: u64| write < noted)
-        };
-        if needed == 0 || meta.iter().any(is_earlier) {
+        let write = meta.iter().find(|(key, _)| key == keys::WRITES);
+        let write = write.and_then(|(_, value)| decode_value::<u64>(value).ok());
+        if needed == 0 || write.is_some_and(|write| write < noted && !is_in_journal(previous)) {
             needed = end;
         }
+        previous = write.unwrap_or(previous);
     }
     needed
 }
@@ -133,7 +136,7 @@ impl Trees for ModelTrees {
         Ok(self.log.get(key).cloned())
     }
 
-    fn log_values(&self) -> impl Iterator<Item = io::Result<(Bytes, Bytes)>> {
+    fn log_values(&self) -> impl DoubleEndedIterator<Item = io::Result<(Bytes, Bytes)>> {
         self.log
             .iter()
             .map(|(key, value)| Ok((Bytes::copy_from_slice(key), value.clone())))

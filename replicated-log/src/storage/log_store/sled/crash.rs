@@ -182,7 +182,7 @@ fn a_damaged_record_is_refused() {
     {
         let (mut disk, _) = reopen(&directory);
         let mut value = disk
-            .layout
+            .layout()
             .trees
             .log
             .get(keys::log_key(5, 0))
@@ -190,7 +190,7 @@ fn a_damaged_record_is_refused() {
             .unwrap()
             .to_vec();
         *value.last_mut().unwrap() ^= 1;
-        disk.layout.trees.log.insert(keys::log_key(5, 0), value).unwrap();
+        disk.layout().trees.log.insert(keys::log_key(5, 0), value).unwrap();
         disk.make_durable().unwrap();
     }
     let reason = damage(&directory);
@@ -202,7 +202,7 @@ fn a_missing_record_is_refused() {
     let directory = create(&[append(0..5), append(5..9), append(9..12)]);
     {
         let (mut disk, _) = reopen(&directory);
-        disk.layout.trees.log.remove(keys::log_key(5, 0)).unwrap();
+        disk.layout().trees.log.remove(keys::log_key(5, 0)).unwrap();
         disk.make_durable().unwrap();
     }
     let reason = damage(&directory);
@@ -217,7 +217,7 @@ fn a_small_write_waits_for_the_removal_of_one_large_record_at_most() {
     assert_eq!(recovered.entries[0].log_id, log_id(1));
     for (index, first) in [(4, 2), (5, 3)] {
         write(&mut disk, &[append(index..index + 1)]);
-        let (key, _) = disk.layout.trees.log.first().unwrap().unwrap();
+        let (key, _) = disk.layout().trees.log.first().unwrap().unwrap();
         assert_eq!(keys::parse_log_key(&key), Some((first, 0)));
     }
 }
@@ -227,7 +227,7 @@ fn a_gap_is_harmless_only_if_all_of_it_is_purged() {
     let with_gap = |purged: u64| {
         let directory = create(&[append(0..5), append(5..9)]);
         let (mut disk, _) = reopen(&directory);
-        disk.layout.put(keys::PURGED, &Some(log_id(purged))).unwrap();
+        disk.layout().put(keys::PURGED, &Some(log_id(purged))).unwrap();
         write(&mut disk, &[append(20..23)]);
         directory
     };
@@ -238,7 +238,7 @@ fn a_gap_is_harmless_only_if_all_of_it_is_purged() {
     let (mut disk, recovered) = reopen(&directory);
     assert!(recovered.entries == Vec::from_iter((20..23).map(|index| entry(index, 10))));
     write(&mut disk, &[append(23..24)]);
-    assert_eq!(disk.layout.trees.log.len(), 2, "the purged records are gone");
+    assert_eq!(disk.layout().trees.log.len(), 2, "the purged records are gone");
 }
 
 #[test]
@@ -247,7 +247,14 @@ fn a_missing_part_of_a_record_is_refused() {
         let directory = create(&[append(0..5), Change::Append(vec![entry(5, 300_000)]), append(6..7)]);
         {
             let (mut disk, _) = reopen(&directory);
-            assert!(disk.layout.trees.log.remove(keys::log_key(5, part)).unwrap().is_some());
+            assert!(
+                disk.layout()
+                    .trees
+                    .log
+                    .remove(keys::log_key(5, part))
+                    .unwrap()
+                    .is_some()
+            );
             disk.make_durable().unwrap();
         }
         damage(&directory);
@@ -260,7 +267,7 @@ fn a_log_that_starts_after_what_was_purged_is_refused() {
     {
         let (mut disk, _) = reopen(&directory);
         let purged = encode_value(&Some(log_id(2))).unwrap();
-        disk.layout.trees.meta.insert(keys::PURGED, purged).unwrap();
+        disk.layout().trees.meta.insert(keys::PURGED, purged).unwrap();
         disk.make_durable().unwrap();
     }
     let reason = damage(&directory);
@@ -275,7 +282,7 @@ fn a_store_of_a_newer_version_is_refused() {
     let directory = create(&[]);
     {
         let (mut disk, _) = reopen(&directory);
-        disk.layout.trees.meta.insert(keys::FORMAT, &[9]).unwrap();
+        disk.layout().trees.meta.insert(keys::FORMAT, &[9]).unwrap();
         disk.make_durable().unwrap();
     }
     assert!(matches!(

@@ -17,7 +17,11 @@ fn node() -> NodeRecord {
 }
 
 fn entry(index: u64) -> Entry {
-    let bytes = if index.is_multiple_of(10) { 30_000 } else { 300 };
+    let bytes = match index {
+        20 | 30 | 40 | 50 => 300_000,
+        _ if index.is_multiple_of(5) => 30_000,
+        _ => 300,
+    };
     let commands = vec![vec![index as u8; bytes].into()];
     Entry {
         log_id: type_config::log_id(3, index),
@@ -153,4 +157,27 @@ fn each_damaged_file_is_named_or_does_no_harm() {
             "'{expected}' is not among {refused:?}"
         );
     }
+}
+
+/// sled has indexed the entry at a start, so it finds the damage only when the leaf is read.
+#[test]
+fn a_damaged_leaf_hides_neither_earlier_nor_later_entries() {
+    let directory = tempfile::tempdir().unwrap();
+    let expected = write_directory(directory.path());
+    let path = directory.path().join("db");
+    let mut bytes = fs::read(&path).unwrap();
+    for at in 0..bytes.len() - 300 {
+        if bytes[at] == 41 && bytes[at..at + 300] == [41; 300] {
+            bytes[at] ^= 1;
+        }
+    }
+    fs::write(path, bytes).unwrap();
+    assert!(open(directory.path(), &node()).is_err_and(|error| error.is_damage()));
+    let (_, left) = crate::storage::log_store::salvage(&directory.path().into()).unwrap();
+    assert!(left.is_exact && left.vote == expected.vote && left.last == Some(entry(59).log_id));
+    assert!(left.entries.values().all(|entry| expected.entries.contains(entry)));
+    assert_eq!(
+        [0, 41, 59].map(|index| left.entries.contains_key(&index)),
+        [true, false, true]
+    );
 }

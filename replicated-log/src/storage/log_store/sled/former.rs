@@ -122,7 +122,7 @@ mod tests {
         for index in 3..40 {
             let record = encode_record(&[entry(index)]).unwrap();
             for (part, value) in (0..).zip(split_record(record, 96 << 10)) {
-                let tree = &disk.layout.trees.log;
+                let tree = &disk.layout().trees.log;
                 tree.insert(keys::log_key(index, part), value).unwrap();
             }
         }

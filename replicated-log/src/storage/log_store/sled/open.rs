@@ -16,13 +16,13 @@ const LOCK_PATIENCE: Duration = Duration::from_secs(10);
 /// Pause between two tries.
 const LOCK_POLL: Duration = Duration::from_millis(50);
 /// sled's page cache. Entries are served from our own memory, so this needs to hold the recent pages only.
-const CACHE_BYTES: u64 = 64 << 20;
+const CACHE_BYTES: u64 = 16 << 20;
 
 /// Opens or creates the store in `directory` for `node`. Blocks; call it off the runtime.
 pub(crate) fn open(directory: &Path, node: &NodeRecord) -> Result<(SledDisk, Recovered), OpenError> {
     former::finish_rewriting(directory)?;
-    let (disk, recovered) = open_as_it_is(directory, node)?;
-    if !disk.layout.has_larger_values {
+    let (mut disk, recovered) = open_as_it_is(directory, node)?;
+    if !disk.layout().has_larger_values {
         return Ok((disk, recovered));
     }
     drop(disk);

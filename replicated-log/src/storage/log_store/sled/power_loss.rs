@@ -54,8 +54,8 @@ impl Machine {
         let (mut disk, recovered) = open(&real, &node()).unwrap();
         copy_files(&real, &surviving);
         let copying = Arc::new(Mutex::new(()));
-        disk.layout.trees.control.leave_out = leave_out_sync;
-        disk.layout.trees.control.after = Some({
+        disk.layout().trees.control.leave_out = leave_out_sync;
+        disk.layout().trees.control.after = Some({
             let (copying, surviving, real) = (Arc::clone(&copying), surviving.clone(), real.clone());
             Arc::new(move || {
                 let _copying = copying.lock().unwrap();
@@ -210,7 +210,7 @@ mod on_a_volatile_file_system {
             let (mut disk, recovered) = tokio::task::spawn_blocking(move || open(&directory, &node()).unwrap())
                 .await
                 .unwrap();
-            disk.layout.trees.control.leave_out = leave_out_sync;
+            disk.layout().trees.control.leave_out = leave_out_sync;
             let mut store = LogStore::on_thread(recovered, disk).unwrap();
             let cuts = tempfile::tempdir().unwrap();
             let mut next = 0;

@@ -182,7 +182,7 @@ async fn a_log_goes_on_behind_a_snapshot_whose_purge_the_power_ended() {
         let disk = MemoryStore::new();
         let (mut memory_disk, _) = disk.mount().open_log(&node()).unwrap();
         for index in 0..6 {
-            memory_disk.layout.write(&[append(index..index + 1)]).unwrap();
+            memory_disk.layout().write(&[append(index..index + 1)]).unwrap();
         }
         memory_disk.sync().await.unwrap();
         disk.lose_power_after(operation, entropy);
@@ -193,8 +193,8 @@ async fn a_log_goes_on_behind_a_snapshot_whose_purge_the_power_ended() {
             Some(_) => cut_short += 1,
             None => memory_disk.write(&[Change::Purge(log_id(19))]).unwrap(),
         }
-        memory_disk.layout.write(&[append(20..22)]).unwrap();
-        let records = memory_disk.layout.trees.log_values().count();
+        memory_disk.layout().write(&[append(20..22)]).unwrap();
+        let records = memory_disk.layout().trees.log_values().count();
         assert_eq!(records, 1, "operation {operation}, seed {entropy}");
         memory_disk.sync().await.unwrap();
         assert!(recover(&disk).unwrap().entries == [entry(20), entry(21)]);

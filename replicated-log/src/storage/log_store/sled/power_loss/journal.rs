@@ -4,7 +4,7 @@ use super::super::{SledDisk, read};
 use super::*;
 use crate::storage::log_store::journal::JOURNAL_FILE;
 use crate::storage::log_store::layout::Trees;
-use crate::storage::log_store::{Change, Disk, OpenError, keys};
+use crate::storage::log_store::{Change, Disk, Format, OpenError, keys};
 
 /// Several fillings of the journal, and a part of one.
 const COUNT: u64 = 450;
@@ -44,11 +44,11 @@ fn each_start_and_each_backup_finds_them_once() {
     assert_is_whole(&read(left_of(&directory).path()).unwrap().unwrap().1);
 
     // sled has got some of them, and not the number of the write.
-    let (mut backlog, number) = (disk.journal.hand_over(), disk.layout.writes);
+    let (mut backlog, number) = (disk.journal.hand_over(), disk.layout().writes);
     backlog.entries.truncate(5);
-    disk.layout.write(&[Change::Append(backlog.entries)]).unwrap();
-    disk.layout.put(keys::WRITES, &number).unwrap();
-    disk.layout.trees.sync().unwrap();
+    disk.layout().write(&[Change::Append(backlog.entries)]).unwrap();
+    disk.layout().put(keys::WRITES, &number).unwrap();
+    disk.layout().trees.sync().unwrap();
     for left in [killed, left_of(&directory)] {
         assert_is_whole(&open(left.path(), &node()).unwrap().1);
         assert_is_whole(&open(left.path(), &node()).unwrap().1);
@@ -80,4 +80,38 @@ fn their_loss_stops_the_start_and_a_closed_store_has_none() {
     drop(disk);
     fs::remove_file(directory.path().join(JOURNAL_FILE)).unwrap();
     assert_is_whole(&open(directory.path(), &node()).unwrap().1);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn appends_and_votes_continue_while_a_scrub_holds_sled() {
+    let (data, scratch) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let log = data.path().join("log");
+    let (disk, recovered) = open(&log, &node()).unwrap();
+    let mut store = LogStore::on_thread(recovered, disk).unwrap();
+    store.raise_format(Format::Packed).await.unwrap();
+    let checkpoint = store.checkpoint(&data.path().into()).await.unwrap();
+    let held = fs::read(log.join("db")).unwrap();
+    // More than one half of the journal.
+    let writes = async {
+        for first in (0..700).step_by(10) {
+            append(&mut store, first..first + 10).await;
+        }
+        store.save_vote(&vote(2, 1, false)).await.unwrap();
+    };
+    tokio::time::timeout(std::time::Duration::from_secs(60), writes)
+        .await
+        .unwrap();
+    assert!(fs::read(log.join("db")).unwrap() == held);
+    checkpoint.verify(&scratch.path().into()).unwrap();
+
+    for first in (700..3000).step_by(10) {
+        append(&mut store, first..first + 10).await;
+    }
+    let checkpoint = store.checkpoint(&data.path().into()).await.unwrap();
+    let scratch = tempfile::tempdir().unwrap();
+    checkpoint.verify(&scratch.path().into()).unwrap();
+    store.close().await;
+    fs::remove_file(log.join(JOURNAL_FILE)).unwrap();
+    assert!(!log.join("large.1").exists());
+    assert!(open(&log, &node()).unwrap().1.entries == Vec::from_iter((0..3000).map(entry)));
 }

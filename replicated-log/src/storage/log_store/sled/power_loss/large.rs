@@ -3,6 +3,8 @@
 use super::super::{SledDisk, read};
 use super::sizes::sized;
 use super::*;
+use crate::storage::log_store::large::Place;
+use crate::storage::log_store::layout::COMMAND_BYTES_MAX;
 use crate::storage::log_store::{Change, Disk, Format, keys};
 
 /// Too large for the journal.
@@ -24,8 +26,8 @@ fn room_taken(directory: &TempDir) -> usize {
     large.map(|file| file.metadata().unwrap().len() as usize).sum::<usize>() / BYTES
 }
 
-fn stored_format(disk: &SledDisk) -> u8 {
-    disk.layout.trees.meta.get(keys::FORMAT).unwrap().unwrap()[0]
+fn stored_format(disk: &mut SledDisk) -> u8 {
+    disk.layout().trees.meta.get(keys::FORMAT).unwrap().unwrap()[0]
 }
 
 #[test]
@@ -33,14 +35,14 @@ fn there_are_none_before_the_format_is_raised_and_a_log_may_have_both_kinds() {
     let directory = tempfile::tempdir().unwrap();
     let (mut disk, _) = open(directory.path(), &node()).unwrap();
     append_large(&mut disk, 0..2);
-    assert_eq!((stored_format(&disk), room_taken(&directory)), (2, 0));
+    assert_eq!((stored_format(&mut disk), room_taken(&directory)), (2, 0));
     write(&mut disk, Change::RaiseFormat(Format::LargeAside));
     append_large(&mut disk, 2..4);
     drop(disk);
 
     let (mut disk, _) = open(directory.path(), &node()).unwrap();
     append_large(&mut disk, 4..5);
-    assert_eq!((stored_format(&disk), room_taken(&directory)), (4, 3));
+    assert_eq!((stored_format(&mut disk), room_taken(&directory)), (4, 3));
     drop(disk);
     let (_, found) = read(directory.path()).unwrap().unwrap();
     assert!(found.entries == Vec::from_iter((0..5).map(|index| sized(index, BYTES))));
@@ -65,25 +67,39 @@ fn the_room_of_purged_and_truncated_entries_is_given_back() {
     assert_eq!(room_taken(&directory), 8, "a start removes what nothing points into");
 }
 
+/// How many of the log's values only point into a file.
+fn places(disk: &mut SledDisk) -> usize {
+    let values = disk.layout().trees.log.iter().values();
+    values
+        .filter(|value| Place::parse(value.as_ref().unwrap()).is_some())
+        .count()
+}
+
 #[test]
-fn small_entries_are_packed_into_few_records_that_can_be_truncated_and_purged() {
+fn only_entries_with_a_large_command_stay_in_files() {
     let directory = tempfile::tempdir().unwrap();
     let (mut disk, _) = open(directory.path(), &node()).unwrap();
     write(&mut disk, Change::RaiseFormat(Format::Packed));
     write(&mut disk, Change::RaiseFormat(Format::LargeAside));
-    (0..600).for_each(|index| write(&mut disk, Change::Append(vec![sized(index, 2000)])));
-    let records = disk.layout.trees.log.len();
-    assert!(stored_format(&disk) == 7 && records <= 4, "{records} records");
-    write(&mut disk, Change::TruncateFrom(400));
-    write(&mut disk, Change::Purge(log_id(1, 300)));
-    write(&mut disk, Change::Append(vec![sized(400, 2000)]));
+    let mut written = Vec::from_iter((0..300).map(|index| sized(index, 2000)));
+    let commands = vec![Bytes::from(vec![7; COMMAND_BYTES_MAX]); 3];
+    written.push(Entry {
+        payload: EntryPayload::Normal(CommandGroup::new(0, 300, commands)),
+        ..entry(300)
+    });
+    written.extend([sized(301, COMMAND_BYTES_MAX + 1), entry(302)]);
+    for entries in written.chunks(3) {
+        write(&mut disk, Change::Append(entries.to_vec()));
+    }
+    assert!(places(&mut disk) > 3, "without a drain, the journal overflows");
     write(&mut disk, Change::Vote(vote(5, 1, false)));
-    assert_eq!(disk.journal.writes(), 2, "a vote does not empty the journal");
+    assert_eq!(disk.journal.writes(), 1, "a vote goes to the journal");
     drop(disk);
 
-    let (_, found) = read(directory.path()).unwrap().unwrap();
-    let first = found.entries[0].log_id.index;
-    assert!((1..=301).contains(&first), "{first}");
-    assert!(found.entries == Vec::from_iter((first..=400).map(|index| sized(index, 2000))));
-    assert_eq!(found.vote, Some(vote(5, 1, false)));
+    let (mut disk, found) = open(directory.path(), &node()).unwrap();
+    assert_eq!((stored_format(&mut disk), places(&mut disk)), (7, 1));
+    assert!(found.entries == written && found.vote == Some(vote(5, 1, false)));
+    write(&mut disk, Change::Purge(log_id(1, 301)));
+    while disk.drain.step().unwrap() {}
+    assert_eq!((disk.layout().trees.log.len(), room_taken(&directory)), (1, 0));
 }

@@ -92,9 +92,10 @@ const MEDIUM: Mix = Mix {
     raising: Some((10, Format::LargeAside)),
     ..SMALL
 };
-/// The same with records of many entries, and with votes in the journal.
+/// The same with records of many entries, with votes in the journal, and with the drain.
 const PACKED: Mix = Mix {
-    calm: 4,
+    sizes: &[100, 5000, 15_000, 30_000],
+    calm: 8,
     raising: Some((10, Format::Packed)),
     ..MEDIUM
 };
@@ -198,9 +199,16 @@ fn live_through(seed: u64, mix: &Mix, volatile: &mut Served, disk: &mut SledDisk
         let changes = log.draw(&mut random, mix);
         disk.write(&changes).unwrap();
         cut(volatile, &mut random, &before, &log);
-        disk.layout.trees.db.flush().unwrap();
+        disk.layout().trees.db.flush().unwrap();
         cut(volatile, &mut random, &before, &log);
         disk.make_durable().unwrap();
+        // Too few for the drain to keep up.
+        for _ in 0..2 {
+            if disk.drain.step().unwrap() {
+                disk.layout().trees.db.flush().unwrap();
+                cut(volatile, &mut random, &log, &log);
+            }
+        }
     }
     cut(volatile, &mut random, &log, &log);
 }
