@@ -4,9 +4,8 @@
 //! update that nobody repeats. So a launch counts as *committed* from the moment at which anybody saw the task: its agent,
 //! its framework, a reader, a subscriber of the event stream. From then on
 //!
-//! 1. no read called later finds no such task, unless it may have ended by then, or its framework did;
-//! 2. the task is not lost in the end without a word to its framework, unless the framework or the agent ended, or the
-//!    agent was unreachable. (Judged when a subscriber watched the event stream, which shows every agent that becomes so.)
+//! 1. no read called later finds no such task, unless it may have ended by then;
+//! 2. no update, event or read says that it is lost, unless that has a [cause](super::losses).
 //!
 //! And of an acknowledged launch of which nobody ever saw anything,
 //!
@@ -19,14 +18,15 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::Rule;
 use super::facts::{At, Facts};
-use super::tasks::{Class, TaskKey, class, ended_agents, ended_frameworks, reads, reports, stream_subject};
-use super::verdict::{Finding, Findings};
-use crate::history::{Call, Micros, Operation, Phase, Sight};
+use super::losses::{Loss, Losses};
+use super::tasks::{Class, TaskKey, class, reads, reports, statements, stream_subject, updates};
+use super::verdict::Findings;
+use crate::history::{Call, Micros, Operation, Sight};
 
 pub(super) const RULE: Rule = Rule {
     name: "acknowledged-launches-kept",
     what: "no acknowledged launch is lost, and no uncommitted or rejected launch takes effect",
-    judge,
+    judge: |facts| examine(facts).finding(),
 };
 
 /// When and where a task was first seen by anybody.
@@ -63,19 +63,25 @@ pub(super) fn committed<'a>(facts: &Facts<'a>) -> BTreeMap<TaskKey<'a>, Committe
     first
 }
 
-fn judge(facts: &Facts<'_>) -> Finding {
+pub(super) fn examine(facts: &Facts<'_>) -> Findings {
     let mut findings = Findings::default();
     let committed = committed(facts);
     let launches = launches(facts);
-    let excuses = Excuses::of(facts, &launches);
+    let losses = Losses::of(facts);
+    let ended = judge_losses(facts, &committed, &losses, &mut findings);
     for read in reads(facts).filter(|read| read.state.is_empty()) {
-        let Some((at, line)) = committed.get(&read.task).filter(|(at, _)| *at < read.call.called) else {
+        let Some((_, line)) = committed.get(&read.task).filter(|(at, _)| *at < read.call.called) else {
             continue;
         };
-        if *at < read.call.called && !excuses.may_be_forgotten(read.task, read.call.latest()) {
-            let (framework, task) = read.task;
-            let what = format!("task {task} of {framework} was observed and later reported as unknown");
-            findings.violated(what, [*line, read.line]);
+        // Masters remember a bounded number of tasks that have ended.
+        if ended.get(&read.task).is_some_and(|at| *at <= read.call.latest()) {
+            continue;
+        }
+        let (framework, task) = read.task;
+        let what = format!("task {task} of {framework} was observed and later reported as unknown");
+        match losses.removal(read.task, read.call.latest()) {
+            Some(excuse) => findings.excuse(excuse),
+            None => findings.violated(what, [*line, read.line]),
         }
     }
     let vanished = vanished(facts, &launches, &committed);
@@ -93,39 +99,60 @@ fn judge(facts: &Facts<'_>) -> Finding {
             findings.violated(what, [*call, *read]);
         }
     }
-    judge_lost_in_the_end(facts, &committed, &excuses, &mut findings);
-    findings.finding()
+    findings
 }
 
-fn judge_lost_in_the_end(
-    facts: &Facts<'_>,
-    committed: &BTreeMap<TaskKey<'_>, Committed>,
-    excuses: &Excuses<'_>,
+/// Case 2. Returns the time from which each task may have ended.
+fn judge_losses<'a>(
+    facts: &Facts<'a>,
+    committed: &BTreeMap<TaskKey<'a>, Committed>,
+    losses: &Losses<'a>,
     findings: &mut Findings,
-) {
-    let watched = facts
-        .sights()
-        .any(|(_, _, sight)| matches!(sight, Sight::StreamBegun { .. }));
-    let Some(healed) = facts.began(Phase::Healed).filter(|_| watched) else {
-        return;
+) -> BTreeMap<TaskKey<'a>, Micros> {
+    let mut ended = BTreeMap::new();
+    let mut end = |task: TaskKey<'a>, at: Micros| {
+        let known = ended.entry(task).or_insert(at);
+        *known = at.min(*known);
     };
-    let mut last = BTreeMap::new();
-    for read in reads(facts).filter(|read| read.call.called >= healed) {
-        last.insert(read.task, read);
-    }
-    for (key, read) in last {
-        if class(read.state) == Some(Class::Gone)
-            && !excuses.may_be_lost(key)
-            && let Some((_, line)) = committed.get(&key)
-        {
-            let (framework, task) = key;
-            let what = format!(
-                "task {task} of {framework} was launched and is {} at the end, although its agent is alive",
-                read.state
-            );
-            findings.violated(what, [*line, read.line]);
+    for report in reports(facts) {
+        if !matches!(class(report.state), Some(Class::Step(_))) {
+            end(report.task, report.call.called);
         }
     }
+    for call in &facts.calls {
+        if let Operation::Kill { framework, task } = &call.is.operation {
+            end((framework, task), call.is.called);
+        }
+    }
+    // A reconciliation that overtakes the launch may arrive after others have seen the task, but not after its updates.
+    let mut updated = BTreeMap::new();
+    for update in updates(facts).filter(|it| matches!(class(it.state), Some(Class::Step(_)))) {
+        updated.entry(update.task).or_insert(update.at);
+    }
+    let mut reported = BTreeSet::new();
+    for it in statements(facts) {
+        if class(it.state) == Some(Class::Final) {
+            end(it.task, it.time.end);
+        }
+        let is_early = it.state == "TASK_UNKNOWN" && updated.get(&it.task).is_none_or(|at| *at > it.time.end);
+        let Some((_, line)) = committed.get(&it.task) else {
+            continue;
+        };
+        if class(it.state) != Some(Class::Gone) || is_early {
+            continue;
+        }
+        end(it.task, it.time.end);
+        match losses.judge(it.task, it.state, it.time) {
+            Loss::Excused(excuse) if reported.insert((it.task, excuse)) => findings.excuse(excuse),
+            Loss::Unexplained if reported.insert((it.task, "")) => {
+                let ((framework, task), state) = (it.task, it.state);
+                let what = format!("task {task} of {framework} is {state}, but nothing has happened that explains it");
+                findings.violated(what, [*line, it.line]);
+            }
+            _ => {}
+        }
+    }
+    ended
 }
 
 /// The launches of each task.
@@ -139,103 +166,6 @@ pub(super) fn launches<'a>(facts: &Facts<'a>) -> BTreeMap<TaskKey<'a>, Vec<At<'a
         }
     }
     launches
-}
-
-/// Why a task may be forgotten or lost.
-struct Excuses<'a> {
-    frameworks: BTreeSet<&'a str>,
-    agents: BTreeSet<&'a str>,
-    /// From when on a task may have ended.
-    ended: BTreeMap<TaskKey<'a>, Micros>,
-    /// Tasks of which an agent or a master told the framework that they ended, or that it wanted to end.
-    told: BTreeSet<TaskKey<'a>>,
-    agent_of: BTreeMap<TaskKey<'a>, &'a str>,
-}
-
-impl<'a> Excuses<'a> {
-    fn of(facts: &Facts<'a>, launches: &BTreeMap<TaskKey<'a>, Vec<At<'a, Call>>>) -> Self {
-        let mut agent_of = BTreeMap::new();
-        for (task, calls) in launches {
-            if let Some(Operation::Launch { agent, .. }) = calls.first().map(|call| &call.is.operation) {
-                agent_of.insert(*task, agent.as_str());
-            }
-        }
-        let mut ended: BTreeMap<TaskKey<'a>, Micros> = BTreeMap::new();
-        let mut end = |task: TaskKey<'a>, at: Micros| {
-            let known = ended.entry(task).or_insert(at);
-            *known = (*known).min(at);
-        };
-        let mut told = BTreeSet::new();
-        for report in reports(facts) {
-            if !matches!(class(report.state), Some(Class::Step(_))) {
-                end(report.task, report.call.called);
-                told.insert(report.task);
-            }
-        }
-        for call in &facts.calls {
-            if let Operation::Kill { framework, task } = &call.is.operation {
-                end((framework, task), call.is.called);
-                told.insert((framework, task));
-            }
-        }
-        let mut agents = ended_agents(facts);
-        for (_, seen, sight) in facts.sights() {
-            let (task, state, reason) = match sight {
-                Sight::Updated {
-                    framework,
-                    task,
-                    state,
-                    reason,
-                    ..
-                } => ((framework.as_str(), task.as_str()), state, reason.as_str()),
-                Sight::StreamEvent { subject, state, .. } => match stream_subject(subject) {
-                    // An event has no reason: taken for the excuse it may be.
-                    Some(task) => (task, state, "REASON_AGENT_REMOVED"),
-                    None => continue,
-                },
-                _ => continue,
-            };
-            let out_of_sight = matches!(state.as_str(), "TASK_UNREACHABLE" | "TASK_GONE_BY_OPERATOR")
-                || (state == "TASK_LOST" && matches!(reason, "REASON_AGENT_REMOVED" | "REASON_SLAVE_REMOVED"));
-            if out_of_sight {
-                agents.extend(agent_of.get(&task));
-            }
-            if matches!(class(state), Some(Class::Final | Class::Gone)) && reason != "REASON_RECONCILIATION" {
-                end(task, seen.at);
-                if let Sight::Updated { .. } = sight {
-                    told.insert(task);
-                }
-            }
-        }
-        for read in reads(facts).filter(|read| class(read.state) == Some(Class::Final)) {
-            end(read.task, read.call.latest());
-        }
-        Excuses {
-            frameworks: ended_frameworks(facts),
-            agents,
-            ended,
-            told,
-            agent_of,
-        }
-    }
-
-    /// Whether a master may have dropped the task from its books by then: it remembers a bounded number of ended ones.
-    fn may_be_forgotten(&self, task: TaskKey<'_>, by: Micros) -> bool {
-        self.frameworks.contains(task.0)
-            || self.ended.get(&task).is_some_and(|at| *at <= by)
-            || self
-                .agent_of
-                .get(&task)
-                .is_some_and(|agent| self.agents.contains(agent))
-    }
-
-    /// Whether a task that was launched may be lost in the end.
-    fn may_be_lost(&self, task: TaskKey<'_>) -> bool {
-        let agent = self.agent_of.get(&task);
-        self.frameworks.contains(task.0)
-            || self.told.contains(&task)
-            || agent.is_none_or(|agent| self.agents.contains(agent))
-    }
 }
 
 /// Acknowledged launches of tasks that nobody ever saw, and the read that found none: case 3.
@@ -327,7 +257,8 @@ impl<'a> Subscriptions<'a> {
 mod tests {
     use super::*;
     use crate::check::fixture::{Story, held, violated};
-    use std::collections::BTreeMap as Map;
+    use crate::history::note::Note;
+    use crate::hollow::SHUT_DOWN;
 
     fn received() -> Sight {
         Sight::LaunchReceived {
@@ -394,27 +325,52 @@ mod tests {
         held(&broken.judge(&RULE), 2);
     }
 
-    #[test]
-    fn a_task_lost_in_the_end_is_found_unless_its_agent_was_out_of_sight() {
+    fn running() -> Story {
         let mut story = launched();
+        story.saw("a", Story::registered());
         story.saw("a", received());
-        story.saw(
-            "o",
-            Sight::StreamBegun {
-                resumed: false,
-                position: 0,
-                tasks: Map::new(),
-            },
-        );
-        let mut excused = story.clone();
-        story.event(3, "TASK_UPDATED", "f/t", "TASK_GONE");
-        story.phase(Phase::Healed);
-        story.read_task("t", "TASK_GONE");
-        assert_eq!(violated(&story.judge(&RULE)), [vec![4, 8]]);
-        excused.event(3, "TASK_UPDATED", "f/t", "TASK_UNREACHABLE");
-        excused.phase(Phase::Healed);
-        excused.read_task("t", "TASK_GONE");
-        held(&excused.judge(&RULE), 1);
+        story.saw("a", Story::started());
+        story
+    }
+
+    /// The excuses of a loss in the event stream; `None` if it is a violation.
+    fn lose(mut story: Story, state: &str) -> Option<Vec<&'static str>> {
+        story.event(3, "TASK_UPDATED", "f/t", state);
+        let judged = examine(&Facts::of(&story.history())).judgement("");
+        (!judged.verdict.is_violated()).then(|| judged.excused.into_keys().collect())
+    }
+
+    #[test]
+    fn a_loss_needs_a_cause_that_does_not_come_from_the_masters() {
+        for state in ["TASK_LOST", "TASK_UNREACHABLE", "TASK_GONE_BY_OPERATOR"] {
+            assert_eq!(lose(running(), state), None, "{state}");
+        }
+        for (reason, excuses) in [(SHUT_DOWN, None), ("it took leave", Some(vec!["agent-ended"]))] {
+            let (mut story, agent, reason) = (running(), "a".to_owned(), reason.to_owned());
+            story.saw("a", Sight::AgentEnded { agent, reason });
+            assert_eq!(lose(story, "TASK_GONE"), excuses);
+        }
+        let mut removed = running();
+        removed.write("agent-use/a", "gone");
+        assert_eq!(lose(removed, "TASK_GONE_BY_OPERATOR"), Some(vec!["agent-ended"]));
+    }
+
+    #[test]
+    fn an_outage_makes_a_task_unreachable_only_until_its_agent_is_back() {
+        let mut story = running();
+        story.saw("harness", Note::AgentAway { host: "a".into() }.to_sight());
+        assert_eq!(lose(story.clone(), "TASK_UNREACHABLE"), Some(vec!["agent-lost"]));
+        assert_eq!(lose(story.clone(), "TASK_LOST"), None);
+        let mut volatile = story.clone();
+        volatile.saw("harness", Note::NoCheckpoint { framework: "f".into() }.to_sight());
+        assert_eq!(lose(volatile, "TASK_LOST"), Some(vec!["agent-lost"]));
+        story.saw("harness", Note::AgentBack { host: "a".into() }.to_sight());
+        story.now += 60_000_000;
+        story.read_task("t", "TASK_UNREACHABLE");
+        held(&story.judge(&RULE), 1);
+        story.saw("a", Story::registered());
+        story.read_task("t", "TASK_UNREACHABLE");
+        assert_eq!(violated(&story.judge(&RULE)).len(), 1);
     }
 
     #[test]

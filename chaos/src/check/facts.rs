@@ -1,5 +1,8 @@
 //! A history sorted by what its lines are, with their numbers: what the rules read.
 
+use std::collections::BTreeMap;
+
+use crate::history::note::{self, Note};
 use crate::history::{
     Call, Coverage, FaultRecord, History, Micros, Operation, Outcome, Phase, Record, ReplicaSample, Run, Seen, Sight,
     zookeeper,
@@ -64,7 +67,8 @@ impl<'a> Facts<'a> {
                 }
                 Record::Seen(seen) => {
                     facts.seen.push(At { line, is: seen });
-                    seen.at
+                    // Notes go on after the clients have ended.
+                    if seen.observer == note::OBSERVER { 0 } else { seen.at }
                 }
                 Record::Replica(sample) => {
                     facts.replicas.push(At { line, is: sample });
@@ -102,10 +106,25 @@ impl<'a> Facts<'a> {
         made.saturating_sub(self.calls.len() as u64)
     }
 
-    /// Sights with their time, observer and line, except those of ZooKeeper clients.
+    /// Sights with their time, observer and line, except notes and those of ZooKeeper clients.
     pub(super) fn sights(&self) -> impl Iterator<Item = (usize, &'a Seen, &'a Sight)> {
+        let is_other = |event: &str| [zookeeper::EVENT, note::EVENT].contains(&event);
         let all = self.seen.iter().map(|seen| (seen.line, seen.is, &seen.is.what));
-        all.filter(|(.., sight)| !matches!(sight, Sight::StreamEvent { event, .. } if event == zookeeper::EVENT))
+        all.filter(move |(.., sight)| !matches!(sight, Sight::StreamEvent { event, .. } if is_other(event)))
+    }
+
+    pub(crate) fn notes(&self) -> impl Iterator<Item = (Micros, Note)> {
+        let note = |seen: &At<'_, Seen>| Some((seen.is.at, Note::of(&seen.is.what)?));
+        self.seen.iter().filter_map(note)
+    }
+
+    /// The value that each compare-and-set expects, by the id of its call.
+    pub(crate) fn expected_values(&self) -> BTreeMap<u64, String> {
+        let expected = self.notes().filter_map(|(_, note)| match note {
+            Note::Expects { call, value } => Some((call, value)),
+            _ => None,
+        });
+        expected.collect()
     }
 }
 

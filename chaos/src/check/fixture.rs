@@ -193,6 +193,15 @@ impl Story {
         }
     }
 
+    /// Task `t` of framework `f` starts on agent `a`.
+    pub(crate) fn started() -> Sight {
+        Sight::Started {
+            agent: "a".into(),
+            framework: "f".into(),
+            task: "t".into(),
+        }
+    }
+
     /// An event of the operator stream, seen by `o`.
     pub(crate) fn event(&mut self, position: u64, event: &str, subject: &str, state: &str) {
         let (event, subject, state) = (event.to_owned(), subject.to_owned(), state.to_owned());

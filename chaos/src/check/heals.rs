@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 
 use super::Rule;
 use super::facts::Facts;
+use super::starvation::Starvation;
 use super::verdict::{Finding, Findings};
 use crate::history::{Micros, Phase};
 
@@ -57,7 +58,14 @@ fn judge_write(facts: &Facts<'_>, healed: Micros, findings: &mut Findings) {
             "no write was acknowledged within {} s after the faults",
             WRITE_WITHIN / 1_000_000
         );
-        findings.violated(what, [tried.line]);
+        let writes = facts
+            .calls
+            .iter()
+            .filter(ended)
+            .filter(|call| call.is.is_acknowledged());
+        let first = writes.map(|call| call.is.latest()).min().unwrap_or(facts.end);
+        let starved = Starvation::of(facts).explains(&(healed..first), WRITE_WITHIN);
+        findings.late(starved, what, [tried.line]);
     }
 }
 
@@ -95,7 +103,8 @@ fn judge_replicas(facts: &Facts<'_>, healed: Micros, findings: &mut Findings) {
             sample.is.node,
             EQUAL_WITHIN / 1_000_000
         );
-        findings.violated(what, [line, sample.line]);
+        let starved = Starvation::of(facts).explains_timeout(&(healed..deadline));
+        findings.late(starved, what, [line, sample.line]);
     }
 }
 

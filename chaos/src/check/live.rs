@@ -1,8 +1,10 @@
 //! The verdicts of the checks of [`crate::lifecycle`] and [`crate::partial`]. These look at the live cluster, so a history
 //! holds only their results: the number of items examined as coverage, and each violation as a remark.
 
+use super::facts::Facts;
+use super::starvation::Starvation;
 use super::verdict::{Finding, Findings, Verdict};
-use crate::history::{History, Record};
+use crate::history::{History, Phase, Record};
 use crate::lifecycle::Check;
 
 /// Followed by a check's name, the name of its coverage record.
@@ -27,7 +29,12 @@ pub(super) fn is_violation(text: &str) -> bool {
 
 /// Only of the checks that the run had.
 pub(super) fn verdicts(history: &History) -> impl Iterator<Item = Verdict> {
-    checks().filter_map(|check| {
+    let facts = Facts::of(history);
+    let faults = facts.began(Phase::Faults).unwrap_or(0)..facts.began(Phase::Healed).unwrap_or(facts.end);
+    let starvation = Starvation::of(&facts).explains_timeout(&faults);
+    checks().filter_map(move |check| {
+        // All checks of partial failures rest on time bounds.
+        let starvation = starvation.as_ref().filter(|_| crate::partial::CHECKS.contains(&check));
         let (mut examined, mut findings) = (None, Findings::default());
         let prefix = remark(check, "");
         for (index, record) in history.records.iter().enumerate() {
@@ -35,7 +42,7 @@ pub(super) fn verdicts(history: &History) -> impl Iterator<Item = Verdict> {
                 Record::Coverage(it) if it.name.strip_prefix(EXAMINED) == Some(check) => examined = Some(it.count),
                 Record::Remark(it) => {
                     if let Some(what) = it.text.strip_prefix(&prefix) {
-                        findings.violated(what.to_owned(), [index + 1]);
+                        findings.late(starvation.cloned(), what.to_owned(), [index + 1]);
                     }
                 }
                 _ => {}

@@ -8,9 +8,10 @@
 
 mod acknowledged_launches;
 mod event_stream;
+mod excuses;
 mod facts;
 #[cfg(test)]
-mod fixture;
+pub(crate) mod fixture;
 mod frameworks_kept;
 mod heals;
 mod kills_arrive;
@@ -19,13 +20,16 @@ mod leaderships_in_order;
 mod linearizable;
 pub(crate) mod live;
 pub(crate) mod liveness;
+mod losses;
 mod offers;
 mod out_of_use;
+pub(crate) mod parts;
 pub mod porcupine;
 mod registers;
 mod replica_never_goes_back;
 mod resources_return;
 mod same_state;
+pub(crate) mod starvation;
 mod tasks;
 mod terminal_stays;
 mod updates_after_commit;
@@ -37,8 +41,13 @@ pub(crate) mod zookeeper;
 use std::path::Path;
 use std::time::Duration;
 
+pub use self::excuses::EXCUSES;
 pub use self::facts::Facts;
-pub use self::verdict::{ACKNOWLEDGED_MIN, Conclusion, Finding, VIOLATIONS_MAX, Verdict, Verdicts, Violation};
+pub use self::starvation::starved_time;
+use self::verdict::Findings;
+pub use self::verdict::{
+    ACKNOWLEDGED_MIN, Conclusion, Finding, Judgement, VIOLATIONS_MAX, Verdict, Verdicts, Violation,
+};
 use crate::history::History;
 
 /// A rule: its name, what it says in one line, and how it is judged.
@@ -89,19 +98,47 @@ const WITHOUT_CALLS: [&str; 4] = [
     launch_once::RULE.name,
 ];
 
-/// Judges a history by every rule of this crate. Of one that was cut off, as a killed run leaves it, most rules know
-/// nothing: calls that were open are not in it, and any of them may be the reason for what was seen.
+type Examine = fn(&Facts<'_>) -> Findings;
+
+/// The rules that have excuses, which [`Rule::judge`] cannot return.
+const WITH_EXCUSES: [(Rule, Examine); 7] = [
+    (acknowledged_launches::RULE, acknowledged_launches::examine),
+    (updates_after_commit::RULE, updates_after_commit::examine),
+    (updates_delivered::RULE, updates_delivered::examine),
+    (kills_arrive::RULE, kills_arrive::examine),
+    (linearizable::TASKS, linearizable::examine_tasks),
+    (liveness::RULE, liveness::examine),
+    (zookeeper::sessions::RULE, zookeeper::sessions::examine),
+];
+
+/// The verdicts of [`judge`].
 pub fn check(history: &History) -> Vec<Verdict> {
-    let facts = Facts::of(history);
-    let missing = facts.missing_calls();
-    let judge = |rule: &Rule| Verdict {
-        check: rule.name.to_owned(),
-        finding: match missing {
-            1.. if !WITHOUT_CALLS.contains(&rule.name) => cut_off(missing),
-            _ => (rule.judge)(&facts),
-        },
+    judge(history).into_iter().map(|it| it.verdict).collect()
+}
+
+/// Judges a history by every rule of this crate, before and after each [`Rollback`](crate::history::Rollback). Of one that
+/// was cut off, as a killed run leaves it, most rules know nothing: calls that were open are not in it, and any of them
+/// may be the reason for what was seen.
+pub fn judge(history: &History) -> Vec<Judgement> {
+    let whole = Facts::of(history);
+    let (missing, rollbacks, parts) = (whole.missing_calls(), parts::rollbacks(&whole), parts::parts(history));
+    let parts = Vec::from_iter(parts.iter().map(|part| Facts::of(part)));
+    let judge = |rule: &Rule| {
+        if missing > 0 && !WITHOUT_CALLS.contains(&rule.name) {
+            return Findings::from(cut_off(missing)).judgement(rule.name);
+        }
+        let mut findings = Findings::default();
+        let examine = WITH_EXCUSES.iter().find(|(it, _)| it.name == rule.name);
+        for part in &parts {
+            findings.add(examine.map_or_else(|| (rule.judge)(part).into(), |(_, examine)| examine(part)));
+        }
+        if !findings.is_empty() {
+            rollbacks.iter().for_each(|_| findings.excuse(excuses::ROLLBACK));
+        }
+        findings.judgement(rule.name)
     };
-    RULES.iter().map(judge).chain(live::verdicts(history)).collect()
+    let live = live::verdicts(history).map(|it| Findings::from(it.finding).judgement(&it.check));
+    RULES.iter().map(judge).chain(live).collect()
 }
 
 fn cut_off(missing: u64) -> Finding {
@@ -129,18 +166,29 @@ pub enum Porcupine<'a> {
 /// Judges a history by every rule, and says whether it was long enough to count. That Porcupine could not be asked is an
 /// undecided check, not a verdict on the cluster.
 pub fn all(history: &History, porcupine: &Porcupine<'_>) -> Verdicts {
-    let mut verdicts = check(history);
+    conclude(history, check(history), porcupine)
+}
+
+/// The same for a caller that has the `verdicts` of [`judge`].
+pub fn conclude(history: &History, mut verdicts: Vec<Verdict>, porcupine: &Porcupine<'_>) -> Verdicts {
     if let Porcupine::Yes {
         history: path,
         cache,
         timeout,
     } = *porcupine
     {
-        let missing = Facts::of(history).missing_calls();
+        let facts = Facts::of(history);
+        let missing = facts.missing_calls();
         match porcupine::run(path, cache, timeout) {
             _ if missing > 0 => verdicts.push(Verdict {
                 check: "porcupine".to_owned(),
                 finding: cut_off(missing),
+            }),
+            _ if !parts::rollbacks(&facts).is_empty() => verdicts.push(Verdict {
+                check: "porcupine".to_owned(),
+                finding: Finding::Undecided {
+                    why: "its models do not cover a rollback".to_owned(),
+                },
             }),
             Ok(more) => verdicts.extend(more),
             Err(error) => verdicts.push(Verdict {

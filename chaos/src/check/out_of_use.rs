@@ -18,7 +18,7 @@ pub(super) const RULE: Rule = Rule {
 };
 
 /// Beginning of the names of the registers that say how agents are used.
-const REGISTERS: &str = "agent-use/";
+pub(super) const REGISTERS: &str = "agent-use/";
 
 fn judge(facts: &Facts<'_>) -> Finding {
     let mut findings = Findings::default();

@@ -2,8 +2,10 @@
 //! agents are excused because they ended.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 
 use super::facts::{At, Facts};
+use crate::history::note::Note;
 use crate::history::{Call, Micros, Operation, Sight};
 
 /// Framework id and task id.
@@ -128,38 +130,95 @@ pub(super) fn reads<'a>(facts: &Facts<'a>) -> impl Iterator<Item = TaskRead<'a>>
     })
 }
 
-/// Frameworks that ended, or may have: torn down, removed, or refused without coming back.
-pub(super) fn ended_frameworks<'a>(facts: &Facts<'a>) -> BTreeSet<&'a str> {
-    let mut ended = BTreeSet::new();
+/// A state that the masters gave for a task, at some point in `time`.
+#[derive(Clone, Debug)]
+pub(super) struct Statement<'a> {
+    pub(super) line: usize,
+    pub(super) time: Range<Micros>,
+    pub(super) task: TaskKey<'a>,
+    pub(super) state: &'a str,
+}
+
+/// Those of updates and events in the order of their arrival, and then those of reads.
+pub(super) fn statements<'a>(facts: &Facts<'a>) -> impl Iterator<Item = Statement<'a>> {
+    let seen = facts.sights().filter_map(|(line, seen, sight)| {
+        let (task, state) = match sight {
+            Sight::Updated {
+                framework, task, state, ..
+            } => ((framework.as_str(), task.as_str()), state),
+            Sight::StreamEvent { subject, state, .. } => (stream_subject(subject)?, state),
+            _ => return None,
+        };
+        // A stream that resumes repeats old events.
+        let since = if matches!(sight, Sight::Updated { .. }) {
+            seen.at
+        } else {
+            0
+        };
+        Some(Statement {
+            line,
+            time: since..seen.at,
+            task,
+            state,
+        })
+    });
+    seen.chain(reads(facts).map(|read| Statement {
+        line: read.line,
+        time: read.call.called..read.call.latest(),
+        task: read.task,
+        state: read.state,
+    }))
+}
+
+/// Frameworks that ended, or may have, each with the earliest time at which it can have: torn down, removed, or rejected
+/// without coming back.
+pub(super) fn ended_frameworks<'a>(facts: &Facts<'a>) -> BTreeMap<&'a str, Micros> {
+    let mut ended = BTreeMap::new();
     for call in &facts.calls {
         if let Operation::Teardown { framework } = &call.is.operation
             && !call.is.is_refused()
         {
-            ended.insert(framework.as_str());
+            let known = ended.entry(framework.as_str()).or_insert(call.is.called);
+            *known = call.is.called.min(*known);
         }
     }
-    // The last word about each that was refused or replaced.
-    let mut last: BTreeMap<&str, bool> = BTreeMap::new();
-    for (_, _, sight) in facts.sights() {
+    let (mut subscribed, mut rejected, mut removed) = (BTreeMap::new(), BTreeSet::new(), BTreeSet::new());
+    for (_, seen, sight) in facts.sights() {
         match sight {
             Sight::StreamEvent { event, subject, .. } if event == "FRAMEWORK_REMOVED" => {
-                ended.insert(subject);
+                removed.insert(subject.as_str());
             }
             Sight::Ended { framework, .. } => {
-                last.insert(framework, true);
+                rejected.insert(framework.as_str());
             }
             Sight::Subscribed { framework, .. } => {
-                last.insert(framework, false);
+                rejected.remove(framework.as_str());
+                subscribed.insert(framework.as_str(), seen.at);
             }
             _ => {}
         }
     }
-    ended.extend(
-        last.into_iter()
-            .filter(|(_, ended)| *ended)
-            .map(|(framework, _)| framework),
-    );
+    for framework in removed.union(&rejected) {
+        let since = subscribed.get(framework).copied().unwrap_or(0);
+        ended.entry(framework).or_insert(since);
+    }
     ended
+}
+
+/// The times in which each hollow agent was killed or paused, by its hostname.
+pub(super) fn outages(facts: &Facts<'_>) -> BTreeMap<String, Vec<Range<Micros>>> {
+    let mut outages: BTreeMap<String, Vec<Range<Micros>>> = BTreeMap::new();
+    for (at, note) in facts.notes() {
+        match note {
+            Note::AgentAway { host } => outages.entry(host).or_default().push(at..Micros::MAX),
+            Note::AgentBack { host } => {
+                let open = outages.get_mut(&host).into_iter().flatten();
+                open.for_each(|outage| outage.end = outage.end.min(at));
+            }
+            _ => {}
+        }
+    }
+    outages
 }
 
 /// Agents whose own words are in the history. Real agents do not write: of those only what others saw is known.
@@ -194,42 +253,44 @@ pub(super) fn ended_agents<'a>(facts: &Facts<'a>) -> BTreeSet<&'a str> {
     ended
 }
 
-/// When each agent first showed, at or after `from`, that it is connected with the leader: it registered, got a launch, or
-/// got an acknowledgement.
+/// The time from which each agent is connected with the leader until the end, not before `from`. A registration, a launch
+/// and an acknowledgement prove a connection; an outage and a further registration show that it broke.
 pub(super) fn connected_since<'a>(facts: &Facts<'a>, from: Micros) -> BTreeMap<&'a str, Micros> {
-    let mut connected: BTreeMap<&'a str, Micros> = BTreeMap::new();
-    let mut note = |agent: &'a str, at: Micros| {
-        if at >= from && at != Micros::MAX {
-            let known = connected.entry(agent).or_insert(at);
-            *known = (*known).min(at);
-        }
-    };
+    let (outages, mut earliest) = (outages(facts), BTreeMap::new());
+    let mut proofs = Vec::from_iter(reports(facts).iter().map(|it| (it.agent, it.call.latest())));
     for (_, seen, sight) in facts.sights() {
+        if let Sight::Registered { agent, .. } = sight {
+            let back = outages.get(&seen.observer).and_then(|it| it.last());
+            earliest.insert(agent.as_str(), back.map_or(seen.at, |it| it.end.max(seen.at)));
+        }
         if let Sight::Registered { agent, .. } | Sight::LaunchReceived { agent, .. } = sight {
-            note(agent, seen.at);
+            proofs.push((agent, seen.at));
         }
     }
-    for report in reports(facts) {
-        note(report.agent, report.call.latest());
-    }
+    proofs.retain(|(agent, at)| (from..Micros::MAX).contains(at) && earliest.get(agent) <= Some(at));
+    // The earliest proof comes last, and stays.
+    proofs.sort_by_key(|(_, at)| std::cmp::Reverse(*at));
+    let mut connected = BTreeMap::new();
+    connected.extend(proofs);
     connected
 }
 
-/// Frameworks whose last word is that they are subscribed, with when they were.
-pub(super) fn subscribed_at_the_end<'a>(facts: &Facts<'a>) -> BTreeMap<&'a str, Micros> {
-    let mut subscribed = BTreeMap::new();
+/// The times in which each framework was subscribed.
+pub(super) fn subscriptions<'a>(facts: &Facts<'a>) -> BTreeMap<&'a str, Vec<Range<Micros>>> {
+    let mut subscriptions: BTreeMap<&str, Vec<Range<Micros>>> = BTreeMap::new();
     for (_, seen, sight) in facts.sights() {
-        match sight {
-            Sight::Subscribed { framework, .. } => {
-                subscribed.insert(framework.as_str(), seen.at);
+        if let Sight::Subscribed { framework, .. }
+        | Sight::Disconnected { framework }
+        | Sight::Ended { framework, .. } = sight
+        {
+            let times = subscriptions.entry(framework).or_default();
+            if let Some(last) = times.last_mut() {
+                last.end = last.end.min(seen.at);
             }
-            Sight::Disconnected { framework } | Sight::Ended { framework, .. } => {
-                subscribed.remove(framework.as_str());
-            }
-            _ => {}
+            times.extend(matches!(sight, Sight::Subscribed { .. }).then_some(seen.at..facts.end));
         }
     }
-    subscribed
+    subscriptions
 }
 
 /// `framework/task` as the operator event stream names a task.

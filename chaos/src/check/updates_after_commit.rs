@@ -3,25 +3,25 @@
 //! What is committed is seen by everybody from then on: after a framework saw an update, no read of the task at any
 //! master returns an earlier state, or that there is no such task. And an agent must have made the update before.
 //!
-//! Excused: reads after which nothing is promised, of a task that ended (masters remember a bounded number), of a
-//! framework that ended, and states by which a master says that it lost a task out of sight.
+//! A task that has ended may be unknown, because masters remember a bounded number. A [loss](super::losses) needs a cause.
 
 use std::collections::BTreeMap;
 
 use super::Rule;
 use super::acknowledged_launches::launches;
 use super::facts::{At, Facts};
-use super::tasks::{Class, TaskKey, Update, agents_that_write, class, ended_frameworks, reads, reports, updates};
-use super::verdict::{Finding, Findings};
+use super::losses::{Loss, Losses};
+use super::tasks::{Class, TaskKey, Update, agents_that_write, class, reads, reports, updates};
+use super::verdict::Findings;
 use crate::history::{Call, Micros, Operation};
 
 pub(super) const RULE: Rule = Rule {
     name: "updates-after-commit",
     what: "a status update reaches the framework only after it is committed: no later read is older",
-    judge,
+    judge: |facts| examine(facts).finding(),
 };
 
-fn judge(facts: &Facts<'_>) -> Finding {
+pub(super) fn examine(facts: &Facts<'_>) -> Findings {
     let mut findings = Findings::default();
     let mut made: BTreeMap<&str, Micros> = BTreeMap::new();
     // An agent sends its latest state along with an earlier update, so a master can know of an end that the framework never sees.
@@ -32,7 +32,7 @@ fn judge(facts: &Facts<'_>) -> Finding {
             ends.entry(report.task).or_insert(report.call.called);
         }
     }
-    let ended = ended_frameworks(facts);
+    let losses = Losses::of(facts);
     let writers = agents_that_write(facts);
     let launches = launches(facts);
     // Whether every agent that the task was launched on would have written down that it made the update.
@@ -72,16 +72,20 @@ fn judge(facts: &Facts<'_>) -> Finding {
             continue;
         };
         findings.look();
-        let older = match class(read.state) {
-            Some(state @ Class::Step(_)) => state < *reached,
-            None => {
-                *reached != Class::Final
-                    && !ended.contains(read.task.0)
-                    && ends.get(&read.task).is_none_or(|at| *at > read.call.latest())
-            }
-            Some(Class::Final | Class::Gone) => false,
+        let time = read.call.called..read.call.latest();
+        let has_ended = *reached == Class::Final || ends.get(&read.task).is_some_and(|at| *at <= time.end);
+        let loss = match class(read.state) {
+            Some(state @ Class::Step(_)) if state < *reached => Loss::Unexplained,
+            None if !has_ended => losses
+                .removal(read.task, time.end)
+                .map_or(Loss::Unexplained, Loss::Excused),
+            Some(Class::Gone) => losses.judge(read.task, read.state, time),
+            _ => Loss::True,
         };
-        if older {
+        if let Loss::Excused(excuse) = loss {
+            findings.excuse(excuse);
+        }
+        if loss == Loss::Unexplained {
             let (framework, task) = read.task;
             let shown = if read.state.is_empty() { "unknown" } else { read.state };
             let what = format!(
@@ -91,7 +95,7 @@ fn judge(facts: &Facts<'_>) -> Finding {
             findings.violated(what, [update.line, read.line]);
         }
     }
-    findings.finding()
+    findings
 }
 
 #[cfg(test)]
@@ -132,9 +136,12 @@ mod tests {
 
     #[test]
     fn a_later_read_of_an_earlier_state_is_found() {
-        for state in ["TASK_STAGING", ""] {
+        for state in ["TASK_STAGING", "", "TASK_LOST"] {
             let mut story = good();
             story.read_task("t", state);
+            story.saw("a", Story::started());
+            story.launch("t", "o");
+            story.begin("o", Operation::Teardown { framework: "f".into() });
             assert_eq!(violated(&story.judge(&RULE)), [vec![3, 5]]);
         }
     }

@@ -2,28 +2,30 @@
 //!
 //! An agent drops an update when it gets the acknowledgement; so by then the framework must have seen it and asked for
 //! the acknowledgement of this very update. And an update that was made before the faults ended must have been seen
-//! [`DELIVERY_WITHIN`] after its agent was seen connected again and the framework subscribed, if the agent lives.
+//! once its agent and its framework have both been connected for [`DELIVERY_WITHIN`].
 //!
-//! Excused: frameworks and agents that ended; frameworks that no observer of the history speaks for.
+//! Frameworks that no observer of the history speaks for are not judged.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use super::Rule;
+use super::excuses::{AGENT_ENDED, FRAMEWORK_REMOVED, NOT_RECONNECTED};
 use super::facts::Facts;
-use super::tasks::{Report, connected_since, ended_agents, ended_frameworks, reports, subscribed_at_the_end, updates};
-use super::verdict::{Finding, Findings};
-use crate::history::{Micros, Operation, Phase, Sight};
+use super::starvation::Starvation;
+use super::tasks::{Report, connected_since, ended_agents, ended_frameworks, reports, subscriptions, updates};
+use super::verdict::Findings;
+use crate::history::{Micros, Operation, Phase};
 
 pub(super) const RULE: Rule = Rule {
     name: "updates-delivered",
     what: "every status update reaches the framework at least once, and is acknowledged only by it",
-    judge,
+    judge: |facts| examine(facts).finding(),
 };
 
 /// An agent repeats what is not acknowledged every 10 s.
 const DELIVERY_WITHIN: Micros = 15_000_000;
 
-fn judge(facts: &Facts<'_>) -> Finding {
+pub(super) fn examine(facts: &Facts<'_>) -> Findings {
     let mut findings = Findings::default();
     let mut seen: BTreeMap<&str, Micros> = BTreeMap::new();
     for update in updates(facts) {
@@ -36,60 +38,56 @@ fn judge(facts: &Facts<'_>) -> Finding {
             *first = (*first).min(call.is.called);
         }
     }
-    let observed: BTreeSet<&str> = facts
-        .sights()
-        .filter_map(|(_, _, sight)| match sight {
-            Sight::Subscribed { framework, .. } => Some(framework.as_str()),
-            _ => None,
-        })
-        .collect();
-    let ended = ended_frameworks(facts);
-    let dead = ended_agents(facts);
-    let subscribed = subscribed_at_the_end(facts);
-    let healed = facts.began(Phase::Healed).unwrap_or(Micros::MAX);
-    let connected = connected_since(facts, healed);
+    let (ended, dead) = (ended_frameworks(facts), ended_agents(facts));
+    let (subscriptions, starvation) = (subscriptions(facts), Starvation::of(facts));
+    let healed = facts.began(Phase::Healed);
+    let connected = connected_since(facts, healed.unwrap_or(Micros::MAX));
     let within = facts.paced(DELIVERY_WITHIN);
-    // Both ends have to be there for so long.
-    let is_due = |report: &Report<'_>| {
-        let since = connected.get(report.agent).max(subscribed.get(report.task.0));
-        let is_connected = connected.contains_key(report.agent) && subscribed.contains_key(report.task.0);
-        report.call.called < healed && is_connected && since.is_some_and(|since| facts.end - since >= within)
-    };
     for report in reports(facts) {
-        let framework = report.task.0;
-        if !observed.contains(framework) || ended.contains(framework) {
+        let Some(subscriptions) = subscriptions.get(report.task.0) else {
             continue;
-        }
+        };
+        let by = report.call.latest();
+        let is_removed = ended.get(report.task.0).is_some_and(|at| *at <= by);
         if report.call.is_acknowledged() {
             findings.look();
-            let by = report.call.latest();
-            if seen.get(report.uuid).is_none_or(|at| *at > by) {
-                let what = format!(
-                    "{} was acknowledged to its agent, but its framework had not seen it",
-                    named(&report)
-                );
-                findings.violated(what, [report.line]);
+            let problem = if seen.get(report.uuid).is_none_or(|at| *at > by) {
+                "its framework had not seen it"
             } else if !asked.is_empty() && asked.get(report.uuid).is_none_or(|at| *at > by) {
-                let what = format!(
-                    "{} was acknowledged to its agent, but not by its framework",
-                    named(&report)
-                );
-                findings.violated(what, [report.line]);
-            }
-        } else if is_due(&report) && !dead.contains(report.agent) {
-            findings.look();
-            // A simulated agent denies an unknown task once for each question, with a new uuid.
-            let is_repeated = || {
-                report.state == "TASK_DROPPED"
-                    && updates(facts).any(|it| (it.task, it.state) == (report.task, report.state))
+                "not by its framework"
+            } else {
+                continue;
             };
-            if !seen.contains_key(report.uuid) && !is_repeated() {
+            let what = format!("{} was acknowledged to its agent, but {problem}", named(&report));
+            match is_removed {
+                true => findings.excuse(FRAMEWORK_REMOVED),
+                false => findings.violated(what, [report.line]),
+            }
+            continue;
+        }
+        // A simulated agent denies an unknown task once for each question, with a new uuid.
+        let is_repeated = || {
+            report.state == "TASK_DROPPED"
+                && updates(facts).any(|it| (it.task, it.state) == (report.task, report.state))
+        };
+        if healed.is_none_or(|healed| report.call.called >= healed) || seen.contains_key(report.uuid) || is_repeated() {
+            continue;
+        }
+        let both = connected.get(report.agent).and_then(|since| {
+            let times = subscriptions.iter().map(|it| it.start.max(*since)..it.end);
+            times.max_by_key(|it| it.end.saturating_sub(it.start))
+        });
+        match both.filter(|it| it.end.saturating_sub(it.start) >= within) {
+            _ if is_removed => findings.excuse(FRAMEWORK_REMOVED),
+            _ if dead.contains(report.agent) => findings.excuse(AGENT_ENDED),
+            None => findings.excuse(NOT_RECONNECTED),
+            Some(time) => {
                 let what = format!("{} never reached its framework, which was subscribed", named(&report));
-                findings.violated(what, [report.line]);
+                findings.late(starvation.explains(&time, within), what, [report.line]);
             }
         }
     }
-    findings.finding()
+    findings
 }
 
 fn named(report: &Report<'_>) -> String {
@@ -100,7 +98,10 @@ fn named(report: &Report<'_>) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::check::Finding;
     use crate::check::fixture::{Story, held, violated};
+    use crate::history::Sight;
+    use crate::history::note::Note;
 
     /// An update is made and seen, not acknowledged.
     fn seen() -> (Story, u64) {
@@ -168,5 +169,42 @@ mod tests {
         );
         healed(&mut gone);
         assert_eq!(gone.judge(&RULE), Finding::NothingToCheck);
+    }
+
+    #[test]
+    fn the_time_for_a_delivery_runs_only_while_both_ends_are_there_and_have_cpu_time() {
+        let (mut story, _) = seen();
+        story.report("a", "t2", "TASK_RUNNING", "u2");
+        story.phase(Phase::Healed);
+        story.saw("a", Story::registered());
+        let judge = |first: Option<Sight>, last: Option<Sight>| {
+            let mut story = story.clone();
+            first.into_iter().for_each(|it| story.saw("s", it));
+            story.now += DELIVERY_WITHIN;
+            last.into_iter().for_each(|it| story.saw("s", it));
+            story.phase(Phase::End);
+            story.judge(&RULE)
+        };
+        let left = || Some(Sight::Disconnected { framework: "f".into() });
+        assert_eq!(violated(&judge(None, left())).len(), 1);
+        assert_eq!(judge(left(), None), Finding::NothingToCheck);
+        let paused = Note::AgentAway { host: "a".into() }.to_sight();
+        assert_eq!(judge(Some(paused), None), Finding::NothingToCheck);
+        let starved = Note::Starved { since: 0 }.to_sight();
+        assert!(matches!(judge(None, Some(starved)), Finding::Undecided { .. }));
+    }
+
+    #[test]
+    fn a_teardown_excuses_only_what_follows_it() {
+        let teardown = |story: &mut Story| story.begin("s", Operation::Teardown { framework: "f".into() });
+        let (mut early, _) = seen();
+        let other = early.report("a", "t2", "TASK_RUNNING", "u2");
+        let mut late = early.clone();
+        teardown(&mut early);
+        early.ok(other, "");
+        held(&early.judge(&RULE), 1);
+        late.ok(other, "");
+        teardown(&mut late);
+        assert_eq!(violated(&late.judge(&RULE)).len(), 1);
     }
 }

@@ -1,5 +1,7 @@
 //! What a check found, and what a whole set of verdicts amounts to.
 
+use std::collections::BTreeMap;
+
 use serde::{Deserialize, Serialize};
 
 use crate::history::{History, Operation, Outcome, Record, RemarkKind};
@@ -18,6 +20,16 @@ pub struct Verdict {
     /// What it found.
     #[serde(flatten)]
     pub finding: Finding,
+}
+
+/// A verdict, and what the check has excused.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Judgement {
+    /// The verdict.
+    pub verdict: Verdict,
+    /// How often each of the [`EXCUSES`](super::EXCUSES) prevented a violation.
+    pub excused: BTreeMap<&'static str, u64>,
 }
 
 /// What was found.
@@ -61,6 +73,7 @@ pub(super) struct Findings {
     count: u64,
     violations: Vec<Violation>,
     undecided: Option<String>,
+    excused: BTreeMap<&'static str, u64>,
 }
 
 impl Findings {
@@ -85,6 +98,50 @@ impl Findings {
         self.undecided.get_or_insert(why);
     }
 
+    /// A time bound is exceeded. That proves nothing if there is an explanation in `starvation`.
+    pub(super) fn late(&mut self, starvation: Option<String>, what: String, evidence: impl IntoIterator<Item = usize>) {
+        match starvation {
+            Some(why) => self.undecided(format!("{what}, but {why}")),
+            None => self.violated(what, evidence),
+        }
+    }
+
+    /// The rule would be broken, but for this excuse.
+    pub(super) fn excuse(&mut self, name: &'static str) {
+        *self.excused.entry(name).or_default() += 1;
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.looked_at + self.count == 0 && self.undecided.is_none() && self.excused.is_empty()
+    }
+
+    /// Adds those of another part of the history.
+    pub(super) fn add(&mut self, other: Findings) {
+        self.looked_at += other.looked_at;
+        // Parts share what precedes a backup.
+        let (shared, new): (Vec<_>, _) = other
+            .violations
+            .into_iter()
+            .partition(|it| self.violations.contains(it));
+        self.count += other.count - shared.len() as u64;
+        self.violations.extend(new);
+        self.violations.truncate(VIOLATIONS_MAX);
+        self.undecided = self.undecided.take().or(other.undecided);
+        for (name, count) in other.excused {
+            *self.excused.entry(name).or_default() += count;
+        }
+    }
+
+    pub(super) fn judgement(mut self, check: &str) -> Judgement {
+        Judgement {
+            excused: std::mem::take(&mut self.excused),
+            verdict: Verdict {
+                check: check.to_owned(),
+                finding: self.finding(),
+            },
+        }
+    }
+
     /// The verdict: a violation outweighs what stayed undecided.
     pub(super) fn finding(self) -> Finding {
         if self.count > 0 {
@@ -101,6 +158,19 @@ impl Findings {
                 looked_at: self.looked_at,
             }
         }
+    }
+}
+
+impl From<Finding> for Findings {
+    fn from(finding: Finding) -> Findings {
+        let mut findings = Findings::default();
+        match finding {
+            Finding::Held { looked_at } => findings.looked_at = looked_at,
+            Finding::Violated { count, violations } => (findings.count, findings.violations) = (count, violations),
+            Finding::Undecided { why } => findings.undecided(why),
+            Finding::NothingToCheck => {}
+        }
+        findings
     }
 }
 

@@ -8,6 +8,8 @@
 //! Must never depend on how a cluster is run, and must never hold the verdict of a check; what only the harness could see is in it as
 //! a [`Remark`].
 
+mod jepsen;
+pub(crate) mod note;
 mod reader;
 mod recorder;
 pub(crate) mod zookeeper;
@@ -16,6 +18,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
+pub use self::note::Rollback;
 pub use self::reader::{History, HistoryError};
 pub use self::recorder::{CallId, Progress, Recorder};
 use crate::fault::FaultKind;

@@ -5,6 +5,7 @@ use std::fmt::{Debug, Formatter};
 use std::io::{self, Write};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use super::note::{self, Note};
 use super::{Call, History, Micros, Operation, Outcome, Record, Seen, Sight};
 
 /// Names an open call.
@@ -116,6 +117,24 @@ impl Recorder {
         state.push(Record::Seen(seen));
     }
 
+    pub(crate) fn note(&self, note: &Note) {
+        self.saw(note::OBSERVER, note.to_sight());
+    }
+
+    /// The notes so far, with their times.
+    pub(crate) fn notes(&self) -> Vec<(Micros, Note)> {
+        let note = |record: &Record| match record {
+            Record::Seen(seen) => Some((seen.at, Note::of(&seen.what)?)),
+            _ => None,
+        };
+        self.state().records.iter().filter_map(note).collect()
+    }
+
+    /// The write `id` takes effect only if its register holds `value`.
+    pub(crate) fn expects(&self, id: CallId, value: String) {
+        self.note(&Note::Expects { call: id.0, value });
+    }
+
     /// A call is about to be made.
     pub fn begin(&self, client: &str, operation: Operation) -> CallId {
         let mut state = self.state();
@@ -140,7 +159,7 @@ impl Recorder {
         state.close(id, returned, outcome);
     }
 
-    /// Ends what the checkers see: open calls become unknown, and only coverage and remarks are recorded from now on.
+    /// Ends what the checkers see: open calls become unknown, and only coverage, remarks and notes are recorded from now on.
     pub(crate) fn seal(&self) {
         let mut state = self.state();
         state.close_all();
@@ -191,7 +210,8 @@ impl State {
     }
 
     fn push(&mut self, record: Record) {
-        if self.is_sealed && !matches!(record, Record::Coverage(_) | Record::Remark(_)) {
+        let is_note = matches!(&record, Record::Seen(seen) if seen.observer == note::OBSERVER);
+        if self.is_sealed && !is_note && !matches!(record, Record::Coverage(_) | Record::Remark(_)) {
             return;
         }
         if let Some(file) = &mut self.file

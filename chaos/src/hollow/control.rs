@@ -20,6 +20,7 @@ use super::agent::NewExecutor;
 use super::counts::Counts;
 use super::shard::{Control, Mail, Memory, Shard, ShardService};
 use super::{Admission, EXITED_MAX, Fleet, FleetConfig, Leader, MAILBOX_MAX};
+use crate::history::note::Note;
 
 /// Commands that wait for one host; they are rare.
 const CONTROLS_MAX: usize = 16;
@@ -83,7 +84,7 @@ impl Host {
         let State::Down(memory) = &mut self.state else {
             return Ok(());
         };
-        let config = &common.config;
+        let (config, is_restart) = (&common.config, memory.is_some());
         let (mailbox, mails) = mpsc::channel(MAILBOX_MAX);
         let (controls, commands) = mpsc::channel(CONTROLS_MAX);
         let service = Arc::new(ShardService::new(self.numbers.len(), mailbox.clone()));
@@ -110,10 +111,23 @@ impl Host {
             _server: server,
             shard_loop: seams::spawn(shard.run(mails, exited, leader, commands)),
         });
+        if is_restart {
+            self.note(common, |host| Note::AgentBack { host });
+        }
         Ok(())
     }
 
-    async fn stop(&mut self, how: Control) {
+    /// Tells the checkers that its agents are away, or back.
+    fn note(&self, common: &Common, note: fn(String) -> Note) {
+        if let (Some(recorder), State::Up(_)) = (&common.config.observer, &self.state) {
+            for number in self.numbers.clone() {
+                recorder.note(&note(common.config.hostname(number)));
+            }
+        }
+    }
+
+    async fn stop(&mut self, how: Control, common: &Common) {
+        self.note(common, |host| Note::AgentAway { host });
         if let State::Up(running) = &mut self.state {
             // Fails only for a loop that has ended by itself, with the fleet.
             let memory = match running.controls.send(how).await {
@@ -179,7 +193,7 @@ impl Fleet {
     /// # Errors
     /// There is no such host.
     pub async fn kill(&self, host: usize) -> io::Result<()> {
-        self.host(host).await?.stop(Control::Die).await;
+        self.host(host).await?.stop(Control::Die, &self.common).await;
         Ok(())
     }
 
@@ -209,7 +223,7 @@ impl Fleet {
 
     async fn begin_anew(&self, host: usize, how: Control, reason: &str) -> io::Result<()> {
         let mut host = self.host(host).await?;
-        host.stop(how).await;
+        host.stop(how, &self.common).await;
         if let State::Down(Some(memory)) = &mut host.state {
             memory.lose(&self.common, reason);
         }
@@ -221,7 +235,9 @@ impl Fleet {
     /// # Errors
     /// There is no such host.
     pub async fn pause(&self, host: usize) -> io::Result<()> {
-        self.host(host).await?.command(Control::Pause).await;
+        let host = self.host(host).await?;
+        host.note(&self.common, |host| Note::AgentAway { host });
+        host.command(Control::Pause).await;
         Ok(())
     }
 
@@ -230,7 +246,9 @@ impl Fleet {
     /// # Errors
     /// There is no such host.
     pub async fn resume(&self, host: usize) -> io::Result<()> {
-        self.host(host).await?.command(Control::Resume).await;
+        let host = self.host(host).await?;
+        host.command(Control::Resume).await;
+        host.note(&self.common, |host| Note::AgentBack { host });
         Ok(())
     }
 }

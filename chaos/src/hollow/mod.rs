@@ -45,6 +45,9 @@ pub use self::counts::{Counts, Snapshot};
 use self::shard::Mail;
 use crate::history::Recorder;
 
+/// The reason in a history for the end of an agent that was told to stop.
+pub(crate) const SHUT_DOWN: &str = "the master shut it down";
+
 /// Messages that wait for one shard; a sender then waits, which slows its connection.
 const MAILBOX_MAX: usize = 10_000;
 /// Ends of links that wait for one shard.
@@ -98,6 +101,10 @@ pub struct FleetConfig {
 }
 
 impl FleetConfig {
+    fn hostname(&self, number: usize) -> String {
+        format!("{}-{}", self.hostname_prefix, number + 1)
+    }
+
     /// `agents` agents at 127.0.0.1 with these resources each, the rest by default.
     pub fn new(masters: MasterList, agents: usize, resources: Vec<Resource>) -> Self {
         FleetConfig {

@@ -149,7 +149,7 @@ impl Memory {
             let actor = format!("slave({})", slot + 1);
             let pid = Upid::new(actor.clone(), address).to_string();
             let info = AgentInfo {
-                hostname: format!("{}-{}", config.hostname_prefix, number + 1),
+                hostname: config.hostname(number),
                 resources: config.resources.clone(),
                 port: Some(i32::from(address.port())),
                 checkpoint: Some(true),
@@ -423,7 +423,7 @@ impl Shard {
     /// An agent that was shut down is started again as a new one.
     fn rise(&mut self, slot: usize) {
         let agent = &mut self.agents[slot];
-        agent.end(&self.counts, self.observer.as_ref(), "the master shut it down");
+        agent.end(&self.counts, self.observer.as_ref(), super::SHUT_DOWN);
         *agent = agent.fresh(self.seams.random_uuid());
         let due = Due::Register {
             slot,

@@ -55,7 +55,7 @@ impl Availability {
             let adapted = period.bound.map_or(period.to, |bound| bound.adapted);
             let adapted = adapted.clamp(period.from, period.to);
             for (from, to) in [(period.from, adapted), (adapted, period.to)] {
-                let pause = period.bound.map(|bound| bound.deadline(from) - from);
+                let pause = period.bound.ok().map(|bound| bound.deadline(from) - from);
                 bounds.extend((from < to).then_some(Allowance { from, to, pause }));
             }
         }

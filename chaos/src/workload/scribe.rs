@@ -85,6 +85,11 @@ impl Scribe {
         }
     }
 
+    /// Makes an open write a compare-and-set.
+    pub(crate) fn expects(&self, open: Open, value: String) {
+        self.recorder.expects(open.id, value);
+    }
+
     pub(crate) fn saw(&self, observer: &str, what: Sight) {
         self.count(sight_name(&what));
         match &what {

@@ -169,10 +169,10 @@ pub(crate) fn launched(history: &History, how: impl Fn(&Outcome) -> bool) -> Vec
 
 /// No rule is violated.
 pub(crate) fn judge(history: &History) {
-    for verdict in check::check(history) {
-        assert!(
-            !matches!(verdict.finding, check::Finding::Violated { .. }),
-            "{verdict:#?}"
-        );
+    let violated = Vec::from_iter(check::check(history).into_iter().filter(check::Verdict::is_violated));
+    if !violated.is_empty() {
+        let (file, path) = tempfile::NamedTempFile::with_suffix(".jsonl").unwrap().keep().unwrap();
+        history.write(std::io::BufWriter::new(file)).unwrap();
+        panic!("see {}: {violated:#?}", path.display());
     }
 }

@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr};
 use std::time::Duration;
 
-use chaos::check;
 use chaos::history::{FORMAT, History, Record, Recorder, Run};
 use chaos::workload::{Options, Workload, World};
 use client::MasterList;
@@ -147,10 +146,5 @@ fn all_workloads_do_their_work_in_a_simulation() {
             .write(std::fs::File::create(format!("{folder}/simulated.jsonl")).unwrap())
             .unwrap();
     }
-    for verdict in check::check(&history) {
-        assert!(
-            !matches!(verdict.finding, check::Finding::Violated { .. }),
-            "{verdict:#?}"
-        );
-    }
+    crate::cluster::judge(&history);
 }

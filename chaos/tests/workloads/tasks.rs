@@ -42,13 +42,13 @@ fn received(history: &History) -> BTreeMap<String, usize> {
     counts
 }
 
-/// Launches that a disconnection follows. The master sends a rejection once, so it may have been lost with the subscription.
+/// Launches that a new subscription follows. The master sends a rejection once, so it may have been lost with the subscription.
 /// [`judge`] finds those whose rejection the framework would have seen.
 fn before_a_disconnection(history: &History) -> BTreeSet<&String> {
     let mut last = BTreeMap::new();
     for record in &history.records {
         if let Record::Seen(seen) = record
-            && let Sight::Disconnected { framework } = &seen.what
+            && let Sight::Subscribed { framework, .. } = &seen.what
         {
             last.insert(framework, seen.at);
         }

@@ -13,7 +13,7 @@ mod search;
 mod tasks;
 
 pub(super) use self::registers::RULE as REGISTERS;
-pub(super) use self::tasks::RULE as TASKS;
+pub(super) use self::tasks::{RULE as TASKS, examine as examine_tasks};
 
 /// Steps of one search: about a second of work, thousands of times what a history of sound length needs.
 const STEPS_MAX: u64 = 1_000_000;

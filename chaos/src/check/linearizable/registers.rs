@@ -2,7 +2,8 @@
 //!
 //! The instant of a write is its commit: the register holds its value from then on. The instant of a read is when the
 //! leader has confirmed that it leads: it returns what the register holds. An unknown write may have its instant at any
-//! time after it was called, or never.
+//! time after it was called, or never. A compare-and-set is a write if the register holds the expected value at its
+//! instant, and is rejected only if it does not.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,11 +11,11 @@ use super::super::Rule;
 use super::super::facts::{At, Facts};
 use super::super::verdict::{Finding, Findings};
 use super::search::{Model, Operation, Searched, search};
-use crate::history::{Call, Operation as Asked};
+use crate::history::{Call, Micros, Operation as Asked};
 
 pub(crate) const RULE: Rule = Rule {
     name: "linearizable-registers",
-    what: "the reads and writes of each register are linearizable",
+    what: "the reads, writes and compare-and-sets of each register are linearizable",
     judge,
 };
 
@@ -28,6 +29,10 @@ pub(crate) enum Action {
     Write(usize),
     /// It is this.
     Read(usize),
+    /// It is the first, and becomes the second.
+    Swap(usize, usize),
+    /// It is not this.
+    Mismatch(usize),
 }
 
 impl Model for Register {
@@ -42,12 +47,14 @@ impl Model for Register {
         match action {
             Action::Write(value) => vec![*value],
             Action::Read(value) if value == state => vec![*state],
-            Action::Read(_) => Vec::new(),
+            Action::Swap(expected, value) if expected == state => vec![*value],
+            Action::Mismatch(expected) if expected != state => vec![*state],
+            Action::Read(_) | Action::Swap(..) | Action::Mismatch(_) => Vec::new(),
         }
     }
 
     fn is_read(&self, action: &Action) -> bool {
-        matches!(action, Action::Read(_))
+        matches!(action, Action::Read(_) | Action::Mismatch(_))
     }
 
     fn overwrites(&self) -> bool {
@@ -63,12 +70,10 @@ fn judge(facts: &Facts<'_>) -> Finding {
             registers.entry(object).or_default().push(*call);
         }
     }
+    let expected = facts.expected_values();
     for (object, calls) in registers {
-        let operations = operations(&calls);
-        if !operations
-            .iter()
-            .any(|operation| matches!(operation.action, Action::Read(_)))
-        {
+        let operations = operations(&calls, &expected);
+        if operations.iter().all(|it| matches!(it.action, Action::Write(_))) {
             continue;
         }
         findings.look();
@@ -88,39 +93,42 @@ fn judge(facts: &Facts<'_>) -> Finding {
     findings.finding()
 }
 
-/// What the search needs: no refused writes, no unanswered reads, and no unknown writes whose value was never read (they
-/// can be taken to have never happened).
-fn operations(calls: &[At<'_, Call>]) -> Vec<Operation<Action>> {
-    let read: BTreeSet<&str> = calls
-        .iter()
-        .filter(|call| matches!(call.is.operation, Asked::Read { .. }))
-        .filter_map(|call| call.is.value())
-        .collect();
+/// What the search needs: no rejected plain writes, no unanswered reads, and no unknown writes that nothing can have
+/// observed (they can be taken to have never happened).
+fn operations<'a>(calls: &[At<'a, Call>], expected: &'a BTreeMap<u64, String>) -> Vec<Operation<Action>> {
     let mut numbers: BTreeMap<&str, usize> = BTreeMap::from([("", 0)]);
-    let mut operations = Vec::new();
+    let mut number = |value: &'a str| {
+        let count = numbers.len();
+        *numbers.entry(value).or_insert(count)
+    };
+    let (mut operations, mut observed, mut has_mismatch) = (Vec::new(), BTreeSet::new(), false);
     for call in calls {
-        let (is_write, value) = match (&call.is.operation, call.is.value()) {
-            (Asked::Write { value, .. }, _) if !call.is.is_refused() => (true, value.as_str()),
-            (Asked::Read { .. }, Some(value)) => (false, value),
+        let expected = expected.get(&call.is.id).map(|value| number(value));
+        let action = match (&call.is.operation, call.is.value(), expected) {
+            (Asked::Read { .. }, Some(value), _) => Action::Read(number(value)),
+            (Asked::Write { .. }, _, Some(expected)) if call.is.is_refused() => Action::Mismatch(expected),
+            (Asked::Write { value, .. }, _, Some(expected)) => Action::Swap(expected, number(value)),
+            (Asked::Write { value, .. }, _, None) if !call.is.is_refused() => Action::Write(number(value)),
             _ => continue,
         };
-        let returned = call.is.is_acknowledged().then(|| call.is.latest());
-        if returned.is_none() && !read.contains(value) {
-            continue;
+        match action {
+            Action::Read(value) | Action::Swap(value, _) => drop(observed.insert(value)),
+            Action::Mismatch(_) => has_mismatch = true,
+            Action::Write(_) => {}
         }
-        let count = numbers.len();
-        let number = *numbers.entry(value).or_insert(count);
         operations.push(Operation {
             line: call.line,
             called: call.is.called,
-            returned,
-            action: if is_write {
-                Action::Write(number)
-            } else {
-                Action::Read(number)
-            },
+            returned: Some(call.is.latest()).filter(|at| *at != Micros::MAX),
+            action,
         });
     }
+    operations.retain(|it| match it.action {
+        Action::Write(value) | Action::Swap(_, value) => {
+            it.returned.is_some() || has_mismatch || observed.contains(&value)
+        }
+        _ => true,
+    });
     operations
 }
 

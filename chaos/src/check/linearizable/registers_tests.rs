@@ -205,3 +205,28 @@ proptest! {
         prop_assert!(matches!(found, Searched::Not { stuck: 1002, .. }), "{:?}", found);
     }
 }
+
+#[test]
+fn a_compare_and_set_is_rejected_exactly_if_the_register_has_another_value() {
+    let holds = |expected: &str, is_accepted: bool, has_rival: bool| {
+        let mut story = Story::default();
+        let first = story.write("r", "1");
+        story.ok(first, "");
+        if has_rival {
+            story.write("r", "never read");
+        }
+        let (call, value) = (story.write("r", "2"), expected.to_owned());
+        story.saw(
+            "harness",
+            crate::history::note::Note::Expects { call, value }.to_sight(),
+        );
+        match is_accepted {
+            true => story.ok(call, ""),
+            false => story.refused(call),
+        }
+        matches!(story.judge(&RULE), Finding::Held { .. })
+    };
+    assert!(holds("1", true, false) && holds("", false, false));
+    assert!(!holds("1", false, false) && !holds("", true, false));
+    assert!(holds("1", false, true));
+}

@@ -22,8 +22,8 @@ pub(crate) trait Model {
     /// Whether `action` only looks. If it is possible now and changes nothing it has its instant now: that is never worse.
     fn is_read(&self, action: &Self::Action) -> bool;
 
-    /// Whether every other action decides the state alone. One that need not happen is then worth trying only right
-    /// before a read of what it does.
+    /// Whether the state after every other action depends on that action alone. One that need not happen is then worth
+    /// trying only right before an action that needs it.
     fn overwrites(&self) -> bool;
 }
 
@@ -173,7 +173,7 @@ pub(crate) fn search<M: Model>(model: &M, operations: &[Operation<M::Action>], s
             let after: BTreeSet<M::State> = states.iter().flat_map(|state| model.step(state, action)).collect();
             let forced = model.is_read(action) && after == states;
             let optional = model.overwrites() && operations[index].returned.is_none();
-            if !after.is_empty() && (!optional || is_read_next(model, operations, &list, &after)) {
+            if !after.is_empty() && (!optional || is_needed_next(model, operations, &list, &states, &after)) {
                 taken.flip(index);
                 if forced || tried.insert((taken.clone(), after.clone())) {
                     order.push((index, std::mem::replace(&mut states, after), forced));
@@ -213,17 +213,20 @@ pub(crate) fn search<M: Model>(model: &M, operations: &[Operation<M::Action>], s
     Searched::Linearizable
 }
 
-/// Whether a read that could come next is possible in one of `states`.
-fn is_read_next<M: Model>(
+/// Whether an action that could come next is possible `after` a change, and not `before` it.
+fn is_needed_next<M: Model>(
     model: &M,
     operations: &[Operation<M::Action>],
     list: &List,
-    states: &BTreeSet<M::State>,
+    before: &BTreeSet<M::State>,
+    after: &BTreeSet<M::State>,
 ) -> bool {
     let mut place = list.next[list.head()];
     while let Some(End::Call(index)) = list.ends.get(place).copied() {
         let action = &operations[index].action;
-        if model.is_read(action) && states.iter().any(|state| !model.step(state, action).is_empty()) {
+        let is_possible =
+            |states: &BTreeSet<M::State>| states.iter().any(|state| !model.step(state, action).is_empty());
+        if is_possible(after) && !is_possible(before) {
             return true;
         }
         place = list.next[place];

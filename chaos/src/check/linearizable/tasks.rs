@@ -8,10 +8,10 @@
 //!   tells masters the newest state along with older updates and when it registers. It is before the acknowledgement.
 //!   A state behind a report that was not acknowledged any more may be known so without a report of its own.
 //!   A task on an agent that does not write the history (a real one) may have moved on before anything seen of it;
-//! * a *read* is when the leader has confirmed that it leads: the task is exactly so. A read of "lost out of sight" is
-//!   possible for any task that was launched, one of "killed" for any that has not ended (masters end tasks of frameworks
-//!   that were removed). A read of "no such task" is possible for an absent task and for one that ended; for one that
-//!   may have vanished with its framework or agent always;
+//! * a *read* is when the leader has confirmed that it leads: the task is exactly so. A read of "no such task" is possible
+//!   for an absent task and for one that ended. Without a report of its agent, a task may be read as lost only with a
+//!   [cause](super::super::losses), as killed or unknown only after its framework or agent was removed, and as killed
+//!   after a kill;
 //! * an *update* that a framework saw is when it was seen: the task, which never goes back, is at least so far;
 //! * a *kill* changes nothing by itself.
 
@@ -20,17 +20,18 @@ use std::marker::PhantomData;
 
 use super::super::Rule;
 use super::super::facts::Facts;
+use super::super::losses::{Loss, Losses};
 use super::super::tasks::{
-    Class, TaskKey, agents_that_write, class, ended_agents, ended_frameworks, reads, reports, updates,
+    Class, TaskKey, TaskRead, agents_that_write, class, ended_agents, ended_frameworks, reads, reports, updates,
 };
-use super::super::verdict::{Finding, Findings};
+use super::super::verdict::Findings;
 use super::search::{Model, Operation, Searched, search};
 use crate::history::{Micros, Operation as Asked, Sight};
 
 pub(crate) const RULE: Rule = Rule {
     name: "linearizable-tasks",
     what: "the launches, reports, updates and reads of each task are linearizable",
-    judge,
+    judge: |facts| examine(facts).finding(),
 };
 
 /// A state of a task.
@@ -49,13 +50,14 @@ enum State<'a> {
 enum Action<'a> {
     Launch,
     Report(&'a str),
-    Read(&'a str),
+    /// With whether the masters have a reason to say so by themselves.
+    Read(&'a str, bool),
     AtLeast(&'a str),
 }
 
 /// One task.
 struct Task<'a> {
-    /// It may be unknown at any time.
+    /// Its framework or agent ends at some time, so that its reports may be incomplete.
     may_vanish: bool,
     /// Its agent does not write down what it reports: the task may have moved on before anything that was seen of it.
     silent: bool,
@@ -97,11 +99,11 @@ impl<'a> Model for Task<'a> {
             (Action::Report(_), State::Ended(_)) => vec![*now],
             // Lost out of sight by the agent's own word changes nothing here.
             (Action::Report(text), State::Step(_)) => vec![state(text).map_or(*now, |reported| reported.max(*now))],
-            (Action::Read(""), State::Absent | State::Ended(_)) => vec![*now],
-            (Action::Read(""), State::Step(_)) => keep(*now, self.may_vanish),
-            (Action::Read(text), _) => match (state(text), now) {
-                (None, _) => keep(*now, *now != State::Absent),
-                (Some(killed @ State::Ended("TASK_KILLED")), State::Step(_)) => vec![killed],
+            (Action::Read("", _), State::Absent | State::Ended(_)) => vec![*now],
+            (Action::Read("", has_cause), State::Step(_)) => keep(*now, *has_cause),
+            (Action::Read(text, has_cause), _) => match (state(text), now) {
+                (None, _) => keep(*now, *has_cause && *now != State::Absent),
+                (Some(killed @ State::Ended("TASK_KILLED")), State::Step(_)) if *has_cause => vec![killed],
                 (Some(read), State::Step(_)) if self.may_be_unreported(text) && read > *now => vec![read],
                 (Some(read), _) => keep(*now, read == *now),
             },
@@ -114,7 +116,7 @@ impl<'a> Model for Task<'a> {
 
     fn is_read(&self, action: &Action<'a>) -> bool {
         // Some say that the task just moved on; but where they change nothing now, waiting would gain nothing.
-        matches!(action, Action::Read(_) | Action::AtLeast(_))
+        matches!(action, Action::Read(..) | Action::AtLeast(_))
     }
 
     fn overwrites(&self) -> bool {
@@ -136,7 +138,7 @@ fn reaches(now: State<'_>, text: &str) -> bool {
     }
 }
 
-fn judge(facts: &Facts<'_>) -> Finding {
+pub(in crate::check) fn examine(facts: &Facts<'_>) -> Findings {
     let mut findings = Findings::default();
     let ended = ended_frameworks(facts);
     let dead = ended_agents(facts);
@@ -150,15 +152,16 @@ fn judge(facts: &Facts<'_>) -> Finding {
         // In the order of their begin, so that the last one counts.
         unfinished.insert(report.task, !report.call.is_acknowledged());
     }
-    collect(facts, &mut tasks, |task, agent| {
-        *may_vanish.entry(task).or_default() |= ended.contains(task.0) || dead.contains(agent);
+    let reads = judge_reads(facts, &mut findings);
+    collect(facts, reads, &mut tasks, |task, agent| {
+        *may_vanish.entry(task).or_default() |= ended.contains_key(task.0) || dead.contains(agent);
     });
     for update in updates(facts).filter(|update| class(update.state) == Some(Class::Gone)) {
-        // Its master gave it up; whether its books still have it is not promised.
         may_vanish.insert(update.task, true);
     }
     for (key, operations) in tasks {
-        let seen = |operation: &Operation<Action<'_>>| matches!(operation.action, Action::Read(_) | Action::AtLeast(_));
+        let seen =
+            |operation: &Operation<Action<'_>>| matches!(operation.action, Action::Read(..) | Action::AtLeast(_));
         if !operations.iter().any(seen) {
             continue;
         }
@@ -185,12 +188,48 @@ fn judge(facts: &Facts<'_>) -> Finding {
             }
         }
     }
-    findings.finding()
+    findings
+}
+
+/// Each read, with whether the masters may give its state without a report of the agent.
+fn judge_reads<'a>(facts: &Facts<'a>, findings: &mut Findings) -> Vec<(TaskRead<'a>, bool)> {
+    let (losses, mut kills) = (Losses::of(facts), BTreeMap::new());
+    for call in &facts.calls {
+        if let Asked::Kill { framework, task } = &call.is.operation {
+            let first = kills.entry((&**framework, &**task)).or_insert(call.is.called);
+            *first = call.is.called.min(*first);
+        }
+    }
+    let mut lost = BTreeMap::new();
+    for update in updates(facts).filter(|it| class(it.state) == Some(Class::Gone) && it.state != "TASK_UNKNOWN") {
+        if losses.judge(update.task, update.state, update.at..update.at) != Loss::Unexplained {
+            lost.entry(update.task).or_insert(update.at);
+        }
+    }
+    let has_cause = |read: TaskRead<'a>| {
+        let time = read.call.called..read.call.latest();
+        let was = |times: &BTreeMap<TaskKey<'_>, Micros>| times.get(&read.task).is_some_and(|at| *at <= time.end);
+        let is_removed = losses.removal(read.task, time.end).is_some();
+        let has_cause = match class(read.state) {
+            None => is_removed || was(&lost),
+            Some(Class::Gone) => match losses.judge(read.task, read.state, time) {
+                Loss::Excused(excuse) => {
+                    findings.excuse(excuse);
+                    true
+                }
+                loss => loss == Loss::True,
+            },
+            Some(_) => is_removed || was(&kills),
+        };
+        (read, has_cause)
+    };
+    reads(facts).map(has_cause).collect()
 }
 
 /// What was done to each task that was launched in this history; `on` is told which agents it was on.
 fn collect<'a>(
     facts: &Facts<'a>,
+    reads: Vec<(TaskRead<'a>, bool)>,
     tasks: &mut BTreeMap<TaskKey<'a>, Vec<Operation<Action<'a>>>>,
     mut on: impl FnMut(TaskKey<'a>, &'a str),
 ) {
@@ -239,14 +278,14 @@ fn collect<'a>(
             on(report.task, report.agent);
         }
     }
-    for read in reads(facts) {
+    for (read, has_cause) in reads {
         let returned = Some(read.call.latest());
         add(
             read.task,
             read.line,
             read.call.called,
             returned,
-            Action::Read(read.state),
+            Action::Read(read.state, has_cause),
         );
     }
     for update in updates(facts).filter(|update| !update.uuid.is_empty()) {
@@ -284,7 +323,9 @@ fn silent<'a>(facts: &Facts<'a>) -> BTreeSet<TaskKey<'a>> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::check::Finding;
     use crate::check::fixture::{Story, held, violated};
+    use crate::history::note::Note;
 
     fn launched() -> Story {
         let mut story = Story::default();
@@ -320,6 +361,7 @@ mod tests {
         story.read_task("t", "TASK_RUNNING");
         story.report("a", "t", "TASK_FINISHED", "u2");
         story.read_task("t", "TASK_RUNNING");
+        story.saw("harness", Note::Starved { since: 0 }.to_sight());
         story.read_task("t", "TASK_UNREACHABLE");
         story.read_task("t", "TASK_FINISHED");
         story.read_task("t", "");
@@ -341,9 +383,10 @@ mod tests {
     fn going_back_is_found() {
         let (mut story, _) = reported("TASK_RUNNING");
         story.read_task("t", "TASK_RUNNING");
-        for state in ["TASK_STAGING", ""] {
+        for state in ["TASK_STAGING", "", "TASK_LOST", "TASK_UNREACHABLE"] {
             let mut story = story.clone();
             story.read_task("t", state);
+            story.begin("o", Asked::Teardown { framework: "f".into() });
             assert_eq!(violated(&story.judge(&RULE)).len(), 1, "{state}");
         }
     }

@@ -13,14 +13,15 @@ mod tests;
 pub(crate) use self::periods::periods;
 use super::Rule;
 use super::facts::{At, Facts};
-use super::verdict::{Finding, Findings};
+use super::starvation::Starvation;
+use super::verdict::Findings;
 use crate::history::Call;
 use crate::probe;
 
 pub(super) const RULE: Rule = Rule {
     name: "liveness",
     what: "while a majority can communicate and write, a write is acknowledged within a bound derived from the conditions",
-    judge,
+    judge: |facts| examine(facts).finding(),
 };
 
 /// The probe's acknowledged writes, in the order of their acknowledgement.
@@ -31,16 +32,26 @@ pub(crate) fn acknowledged<'a>(facts: &Facts<'a>) -> Vec<At<'a, Call>> {
     writes
 }
 
-fn judge(facts: &Facts<'_>) -> Finding {
+pub(super) fn examine(facts: &Facts<'_>) -> Findings {
     let mut findings = Findings::default();
     let writes = acknowledged(facts);
+    let starvation = Starvation::of(facts);
     for period in periods(facts) {
-        let Some(bound) = period.bound else { continue };
         let until = |at| writes.partition_point(|write| write.is.latest() <= at);
         let during = &writes[until(period.from)..until(period.to)];
         let marks = during.iter().map(|write| (write.is.latest(), Some(write.line)));
         let (mut since, mut line) = (period.from, None);
         for (at, next_line) in marks.chain([(period.to, None)]) {
+            let bound = match period.bound {
+                Ok(bound) => bound,
+                Err(excuse) => {
+                    if at - since > periods::DETECTION + periods::PROBING {
+                        findings.excuse(excuse);
+                    }
+                    since = at;
+                    continue;
+                }
+            };
             let deadline = bound.deadline(since);
             // A period that ends before the deadline, without a write, shows nothing.
             if next_line.is_some() || at > deadline {
@@ -57,10 +68,10 @@ fn judge(facts: &Facts<'_>) -> Finding {
                     bound.sync / 1_000
                 );
                 let evidence = period.faults.iter().copied().chain(line).chain(next_line);
-                findings.violated(what, evidence);
+                findings.late(starvation.explains(&(since..at), deadline - since), what, evidence);
             }
             (since, line) = (at, next_line);
         }
     }
-    findings.finding()
+    findings
 }

@@ -7,13 +7,14 @@
 //! | erratic links, membership changes, explicit timers | [`ADAPTATION`] more, at all times |
 //! | no majority, or conditions that are unknown or beyond what explicit timers tolerate | none |
 //!
-//! Round trips and syncs are those of the best majority: a slow leader has to hand over.
+//! Round trips and syncs are those of the best majority: a slow leader has to hand over, unless the autopilot is paused.
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use crate::check::excuses::{NO_MAJORITY, UNSUPPORTED_CONDITIONS};
 use crate::check::facts::{At, Facts};
 use crate::conditions::Conditions;
-use crate::fault::FaultKind;
+use crate::fault::{AnyFault, FaultKind};
 use crate::history::{FaultRecord, Micros, Phase};
 use crate::probe;
 
@@ -33,8 +34,8 @@ pub(crate) struct Period {
     pub(crate) to: Micros,
     /// Lines of the faults in force, and of the change that began the period.
     pub(super) faults: Vec<usize>,
-    /// `None` when no progress is required.
-    pub(crate) bound: Option<Bound>,
+    /// Or the excuse, when no progress is required.
+    pub(crate) bound: Result<Bound, &'static str>,
 }
 
 /// How long writes may pause in a period.
@@ -68,6 +69,8 @@ enum Impact {
     Reconfigures,
     /// Links or disks are worse.
     Degrades(Conditions),
+    /// A slow leader stays.
+    PausesAutopilot,
     /// Clients cannot reach the leader, or the fault states no conditions.
     Unknown,
 }
@@ -79,7 +82,13 @@ impl Impact {
         if let (_, Some(conditions)) = Conditions::split(&fault.detail) {
             return Some(Impact::Degrades(conditions));
         }
+        let is = |kind: AnyFault| fault.detail.starts_with(kind.name());
+        let is_agent = |host: &String| host.starts_with("agent") || host.starts_with("hollow");
         Some(match fault.kind {
+            K::PartitionClients if is(AnyFault::PauseAutopilot) => Impact::PausesAutopilot,
+            // It lasts from the backup to the restore, which divides the history.
+            K::PartitionClients if is(AnyFault::Restore) => Impact::Momentary,
+            K::PartitionClients if !fault.targets.is_empty() && fault.targets.iter().all(is_agent) => return None,
             K::ClockJump | K::ClockSkew | K::AgentKill | K::AgentPause | K::FrameworkKill => return None,
             K::Reset | K::Duplicate | K::Transfer => Impact::Momentary,
             K::Kill | K::Pause | K::Partition => Impact::Silences,
@@ -134,7 +143,7 @@ pub(crate) fn periods(facts: &Facts<'_>) -> Vec<Period> {
         let at = fault.is.at.max(begin);
         let has_recovered = |bound: Bound| at >= bound.adapted.max(current.from + bound.pause);
         // Where some masters are slower than others, the successor of a silent leader may have to hand over in turn.
-        let is_steady = current.bound.is_some_and(has_recovered) && state.is_uniform();
+        let is_steady = current.bound.is_ok_and(has_recovered) && state.is_uniform();
         let is_plain_failure = is_steady && !fault.is.ended && matches!(impact, Impact::Silences);
         state.apply(*fault, impact);
         let adapted = if is_plain_failure { at } else { at + ADAPTATION };
@@ -186,17 +195,23 @@ impl<'a> State<'a> {
         }
     }
 
-    fn bound(&self, adapted: Micros) -> Option<Bound> {
+    fn bound(&self, adapted: Micros) -> Result<Bound, &'static str> {
         let mut topology = Topology::default();
         let mut slow = Vec::new();
+        let is_paused = self
+            .active
+            .values()
+            .any(|(_, it)| matches!(it, Impact::PausesAutopilot));
         let mut is_unsteady = self.baseline.fixed_timers || self.baseline.erratic;
         for (fault, impact) in self.active.values() {
             let targets = fault.is.targets.iter().map(String::as_str);
             match impact {
-                Impact::Unknown => return None,
-                Impact::Degrades(_) if self.baseline.fixed_timers => return None,
-                Impact::Degrades(conditions) if conditions.erratic && conditions.everywhere => return None,
-                Impact::Momentary => {}
+                Impact::Unknown => return Err(UNSUPPORTED_CONDITIONS),
+                Impact::Degrades(it) if self.baseline.fixed_timers || (it.erratic && it.everywhere) => {
+                    return Err(UNSUPPORTED_CONDITIONS);
+                }
+                Impact::Degrades(it) if is_paused && (it.erratic || it.hangs) => return Err(UNSUPPORTED_CONDITIONS),
+                Impact::Momentary | Impact::PausesAutopilot => {}
                 Impact::Silences | Impact::Stops => topology.unusable.extend(targets),
                 Impact::Reconfigures => {
                     is_unsteady = true;
@@ -215,7 +230,7 @@ impl<'a> State<'a> {
             }
         }
         if !self.has_majority(&topology) {
-            return None;
+            return Err(NO_MAJORITY);
         }
         let cost = |round_trip: Micros, sync: Micros| 10 * round_trip + 5 * sync;
         let (mut round_trip, mut sync) = (self.baseline.round_trip, self.baseline.sync);
@@ -223,7 +238,7 @@ impl<'a> State<'a> {
         for (conditions, targets) in slow {
             let mut without = topology.clone();
             without.unusable.extend(targets);
-            if !conditions.everywhere && self.has_majority(&without) {
+            if !conditions.everywhere && !is_paused && self.has_majority(&without) {
                 topology = without;
             } else {
                 round_trip += conditions.round_trip;
@@ -231,7 +246,7 @@ impl<'a> State<'a> {
             }
         }
         let fallback = if is_unsteady { ADAPTATION } else { 0 };
-        Some(Bound {
+        Ok(Bound {
             round_trip,
             sync,
             pause: DETECTION + cost(round_trip, sync) + self.slack + fallback,

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use super::periods::{ADAPTATION, BUSY_MACHINE, DETECTION, PROBING};
 use super::*;
+use crate::check::Finding;
 use crate::check::fixture::{Story, violated};
 use crate::conditions::Conditions;
 use crate::fault::FaultKind;
@@ -195,8 +196,43 @@ fn real_processes_get_slack_and_histories_without_conditions_have_nothing_to_che
         run.harness = "processes".to_owned();
     }
     let bound = periods(&Facts::of(&history))[0].bound;
-    assert_eq!(bound.map(|bound| bound.pause), Some(NEAR + BUSY_MACHINE));
+    assert_eq!(bound.map(|bound| bound.pause), Ok(NEAR + BUSY_MACHINE));
     let earlier = Scene::of(Story::on("2 cores".to_owned()));
     assert_eq!(earlier.after_pause(100 * ADAPTATION), Finding::NothingToCheck);
     Scene::new(3).begin(FaultKind::Delay, &["a"], None).requires_nothing();
+}
+
+#[test]
+fn writes_go_on_after_a_backup_with_a_paused_autopilot_and_when_only_agents_fail() {
+    let during = |detail: &str, targets: &[&str]| {
+        let mut scene = Scene::new(3);
+        scene.story.record(Record::Fault(FaultRecord {
+            at: scene.story.now,
+            number: 99,
+            kind: FaultKind::PartitionClients,
+            targets: targets.iter().map(|it| (*it).to_owned()).collect(),
+            detail: detail.to_owned(),
+            ended: false,
+        }));
+        scene
+    };
+    during("restore", &[]).settle().allows(NEAR);
+    during("one-way", &["agent-1"]).settle().allows(NEAR);
+    during("one-way", &["master-1"]).requires_nothing();
+    let paused = during("pause-autopilot", &[]);
+    let limping = paused.clone().begin(FaultKind::DiskSlow, &["a"], Some(slow(0, 500)));
+    limping.settle().allows(NEAR + 2_500 * MS);
+    let hung = paused.begin(FaultKind::DiskSlow, &["a"], Some(Conditions::hung()));
+    hung.requires_nothing();
+}
+
+#[test]
+fn time_without_cpu_does_not_count_and_makes_a_late_write_inconclusive() {
+    let mut scene = Scene::new(3).settle();
+    let since = scene.story.now;
+    scene.story.now += 1_000 * MS;
+    let starved = crate::history::note::Note::Starved { since };
+    scene.story.saw("harness", starved.to_sight());
+    assert!(matches!(scene.after_pause(NEAR - MS), Finding::Undecided { .. }));
+    assert_eq!(violated(&scene.after_pause(NEAR + MS)).len(), 1);
 }

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::{Observation, Observed, expiry_bound, observations};
+use crate::check::starvation::Starvation;
 use crate::check::verdict::Findings;
 use crate::check::{Facts, Finding, Rule};
 use crate::history::{Micros, Phase};
@@ -20,6 +21,8 @@ struct Member {
     joined: Option<(Micros, usize)>,
     alive: Option<(Micros, usize)>,
     gone: Option<(Micros, usize)>,
+    /// The part of the time until `gone` that is a time bound.
+    bound: Micros,
 }
 
 /// The time from which there are no faults and no elections, which restart the sessions' timers.
@@ -51,21 +54,25 @@ fn judge(facts: &Facts<'_>) -> Finding {
             Observation::Joined => member.joined = member.joined.or(Some((at, line))),
             Observation::Alive { sent } => member.alive = Some((sent, line)),
             Observation::Abandoned => {
-                member.gone = stable.map(|stable| (at.max(stable) + expiry_bound(member.timeout, pace), line));
+                member.bound = expiry_bound(member.timeout, pace);
+                member.gone = stable.map(|stable| (at.max(stable) + member.bound, line));
             }
-            Observation::Closed | Observation::Expired => member.gone = Some((at, line)),
+            Observation::Closed | Observation::Expired => (member.gone, member.bound) = (Some((at, line)), 0),
             Observation::Listed { sent, sessions } => lists.push((sent, at, line, sessions)),
             _ => {}
         }
     }
+    let starvation = Starvation::of(facts);
     for (sent, _, line, sessions) in &lists {
         findings.look();
         for session in sessions {
-            if let Some((gone, proof)) = members.get(session.as_str()).and_then(|member| member.gone)
+            if let Some(member) = members.get(session.as_str())
+                && let Some((gone, proof)) = member.gone
                 && gone < *sent
             {
                 let what = format!("session {session} still has its node after it ended or was due to expire");
-                findings.violated(what, [proof, *line]);
+                let starved = starvation.explains(&(gone - member.bound..*sent), member.bound);
+                findings.late(starved.filter(|_| member.bound > 0), what, [proof, *line]);
             }
         }
     }

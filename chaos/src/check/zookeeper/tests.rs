@@ -87,6 +87,10 @@ fn only_a_session_that_lost_contact_may_expire() {
     let (opened, synced) = (|| Opened { sent: 9, timeout: 30 }, |sent| Synced { sent });
     assert!(!holds(&[opened(), synced(19), synced(29), Expired]));
     assert!(holds(&[opened(), synced(19), Disconnected, synced(39), Expired]));
+    let mut back = vec![opened(), synced(19), Disconnected];
+    back.extend([39, 49, 59, 69, 79].map(synced));
+    assert!(holds(&[&back[..6], &[Expired]].concat()));
+    assert!(!holds(&[&back[..], &[Expired]].concat()));
     assert!(!holds(&[opened(), opened()]));
 }
 

@@ -368,9 +368,7 @@ impl HollowAgent {
                 self.disconnect(around.counts);
                 add(&around.counts.shut_down);
                 let id = self.info.id.as_ref().map_or("", |id| id.value.as_str());
-                around
-                    .observer
-                    .ended(&self.info.hostname, id, "the master shut it down");
+                around.observer.ended(&self.info.hostname, id, super::SHUT_DOWN);
                 Vec::new()
             }
             _ => Vec::new(),

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use client::{Encoding, Notice, Notices, Operator, Scheduler, SchedulerConfig};
 use proto::v1::scheduler::Event;
+use proto::v1::task_status::Reason;
 use proto::v1::{FrameworkId, FrameworkInfo, Offer, OfferId, TaskState, TaskStatus};
 use seams::PeekAndUpdate;
 use tokio::sync::{mpsc, watch};
@@ -14,6 +15,7 @@ use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
 use super::lanes;
+use crate::history::note::Note;
 use crate::history::{Operation, Outcome, Sight};
 use crate::workload::scribe::{Open, Scribe, unknown};
 use crate::workload::sights::{self, hex};
@@ -57,6 +59,8 @@ pub(super) struct State {
     /// Tasks that have not ended, by id.
     pub(super) tasks: BTreeMap<String, KnownTask>,
     pub(super) ended: VecDeque<String>,
+    /// Tasks whose end a reconciliation has shown, and whose agent has yet to deliver it.
+    undelivered: BTreeSet<String>,
     /// UUIDs of updates whose acknowledgement waits or is under way; when they come again there is nothing more to do.
     acknowledging: BTreeSet<Vec<u8>>,
     pub(super) launched: u64,
@@ -82,6 +86,15 @@ impl State {
         let id = &status.task_id.value;
         let nowhere = status.uuid.is_none() && status.state() == TaskState::TaskUnknown;
         let launching = self.tasks.get(id).is_some_and(|task| task.launching);
+        let has_ended = matches!(
+            status.state(),
+            TaskState::TaskFinished | TaskState::TaskFailed | TaskState::TaskKilled
+        );
+        if has_ended && status.uuid.is_none() && status.reason() == Reason::Reconciliation {
+            self.undelivered.extend(self.tasks.contains_key(id).then(|| id.clone()));
+        } else if status.state().is_terminal() || status.state() == TaskState::TaskUnreachable {
+            self.undelivered.remove(id);
+        }
         if status.state().is_terminal() || (nowhere && !launching) {
             self.forget(id);
         } else if let Some(agent) = &status.agent_id
@@ -100,6 +113,7 @@ impl State {
         self.framework = None;
         self.tasks.clear();
         self.ended.clear();
+        self.undelivered.clear();
     }
 
     pub(super) fn forget(&mut self, id: &str) {
@@ -222,14 +236,13 @@ impl Framework {
                 state.scheduler = None;
                 state.lose_offers();
             }
+            // Also at the end: other workloads go on, and no update can reach a framework that has left.
+            if let (Life::Over | Life::Killed, Some(framework)) = (&life, self.framework_id()) {
+                self.scribe.saw(&self.name, Sight::Disconnected { framework });
+            }
             match life {
                 Life::Over => return Ok(()),
-                Life::Killed => {
-                    self.scribe.count("scheduler-killed");
-                    if let Some(framework) = self.framework_id() {
-                        self.scribe.saw(&self.name, Sight::Disconnected { framework });
-                    }
-                }
+                Life::Killed => self.scribe.count("scheduler-killed"),
                 Life::Ended => {
                     // Whatever it was, a framework that ended does not come back under its id.
                     self.state().forget_framework();
@@ -284,6 +297,10 @@ impl Framework {
                     if let Some(open) = subscribing.take() {
                         let value = framework_id.value.clone();
                         self.scribe.end(open, Outcome::Ok { value });
+                    }
+                    if !self.options.checkpoint && self.framework_id().is_none() {
+                        let framework = framework_id.value.clone();
+                        self.world.recorder.note(&Note::NoCheckpoint { framework });
                     }
                     let framework = framework_id.value.clone();
                     let sight = Sight::Subscribed {
@@ -372,9 +389,10 @@ impl Framework {
         }
     }
 
-    /// Whether no acknowledgement waits or is under way.
+    /// Whether no update or acknowledgement is outstanding.
     pub(super) fn owes_nothing(&self) -> bool {
-        self.state().acknowledging.is_empty()
+        let state = self.state();
+        state.acknowledging.is_empty() && state.undelivered.is_empty()
     }
 
     /// An acknowledgement has ended, however it did; if it was in vain, the update comes again.

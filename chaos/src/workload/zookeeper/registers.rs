@@ -1,7 +1,7 @@
 //! Nodes as registers. A read after a sync is linearizable, so these are ordinary calls in the history. Other reads may be
 //! stale and are only observations.
 
-use zk_client::{ANY_VERSION, Code, Request};
+use zk_client::{ANY_VERSION, Code, Request, Response};
 
 use super::client::{Client, Interrupted, touch};
 use crate::history::zookeeper::Observation;
@@ -14,16 +14,27 @@ const PIPELINE_PAIRS: i32 = 3;
 
 pub(super) async fn step(client: &mut Client) -> Result<(), Interrupted> {
     let node = NODES[client.draw.below(NODES.len())];
-    let version = client.read(&client.path(node), false).await?.stat.version;
-    match client.draw.weighted(&[2, 2, 4, 4]) {
+    let found = client.read(&client.path(node), false).await?;
+    match client.draw.weighted(&[2, 1, 2, 4, 4]) {
         0 => write(client, node, None).await,
-        1 => write(client, node, Some(version)).await,
-        2 => read(client, node).await,
+        1 => write(client, node, Some(&found)).await,
+        2 => {
+            // Long enough for another client to write.
+            client.pause().await?;
+            write(client, node, Some(&found)).await
+        }
+        3 => read(client, node).await,
         _ => pipeline(client).await,
     }
 }
 
-async fn write(client: &mut Client, node: &str, expected: Option<i32>) -> Result<(), Interrupted> {
+fn text(response: &Response) -> String {
+    String::from_utf8_lossy(response.data.as_deref().unwrap_or_default()).into_owned()
+}
+
+/// Each version has a value of its own, so a condition on the version of `found` is one on its value.
+async fn write(client: &mut Client, node: &str, found: Option<&Response>) -> Result<(), Interrupted> {
+    let expected = found.map(|it| it.stat.version);
     let (path, value) = (client.path(node), format!("{:x}", client.draw.next_u64()));
     client.send(&Request::SetData {
         path: &path,
@@ -32,6 +43,9 @@ async fn write(client: &mut Client, node: &str, expected: Option<i32>) -> Result
     })?;
     let object = format!("znode/{node}");
     let call = client.scribe.begin(&client.name, Operation::Write { object, value });
+    if let Some(found) = found {
+        client.scribe.expects(call, text(found));
+    }
     let reply = client.reply_or(expected.map(|_| Code::BAD_VERSION)).await;
     let outcome = match &reply {
         Ok(Some(response)) => {
@@ -61,9 +75,7 @@ async fn read(client: &mut Client, node: &str) -> Result<(), Interrupted> {
     };
     let reply = reading.await;
     let outcome = match &reply {
-        Ok(response) => Outcome::Ok {
-            value: String::from_utf8_lossy(response.data.as_deref().unwrap_or_default()).into_owned(),
-        },
+        Ok(response) => Outcome::Ok { value: text(response) },
         Err(Interrupted) => unknown("connection lost"),
     };
     client.scribe.end(call, outcome);

@@ -27,9 +27,9 @@ pub(super) fn main(args: &Args) -> Result<ExitCode, Failure> {
     let mut conclusions = Vec::new();
     for (file, history) in args.files.iter().zip(&histories) {
         say(&format!("{}:", file.display()));
-        let verdicts = args.porcupine.judge(history, file);
-        verdict::print(&verdicts);
-        conclusions.push(verdicts.conclusion());
+        let judged = args.porcupine.judge(history, file);
+        verdict::print(&judged);
+        conclusions.push(judged.verdicts.conclusion());
     }
     Ok(ExitCode::from(gravest(conclusions).exit_code()))
 }

@@ -4,6 +4,7 @@
 //! known: the run does not count or the harness failed. A failure of the harness is neither a pass nor a violation.
 
 mod check;
+mod export;
 mod lists;
 mod report;
 mod run;
@@ -35,6 +36,8 @@ enum Action {
     Run(Box<run::Args>),
     /// Check the histories of earlier runs
     Check(check::Args),
+    /// Print the register operations of a history in EDN, for the checkers of Jepsen
+    Export(export::Args),
     /// Generate an HTML and a JSON report from the history of a run
     Report(report::Args),
     /// List the faults and whether each is available on this machine
@@ -82,6 +85,7 @@ pub(crate) fn main(args: Args) -> anyhow::Result<ExitCode> {
     let done = match args.action {
         Action::Run(args) => run::main(*args),
         Action::Check(args) => check::main(&args),
+        Action::Export(args) => export::main(&args),
         Action::Report(args) => report::main(&args),
         Action::Faults { network } => lists::faults(network)
             .map(|()| ExitCode::SUCCESS)

@@ -35,7 +35,7 @@ pub(super) struct Args {
 /// Judges the history and writes the page; the exit code is that of the verdict.
 pub(super) fn main(args: &Args) -> Result<ExitCode, Failure> {
     let history = super::check::read(&args.file)?;
-    let verdicts = args.porcupine.judge(&history, &args.file);
+    let verdicts = args.porcupine.judge(&history, &args.file).verdicts;
     write(&history, &verdicts, &args.out)?;
     Ok(ExitCode::from(verdicts.conclusion().exit_code()))
 }

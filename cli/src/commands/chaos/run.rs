@@ -136,7 +136,7 @@ pub(super) struct Args {
     #[arg(long = "binary", value_name = "PATH")]
     binary: Option<PathBuf>,
 
-    /// A second mesoraft binary, for the 'upgrade' fault; with --lifecycle, also the release that agents are upgraded from
+    /// A second mesoraft binary, for every other master and the 'upgrade' fault; with --lifecycle, also the release that agents are upgraded from
     #[arg(long = "other_binary", value_name = "PATH")]
     other_binary: Option<PathBuf>,
 
@@ -221,7 +221,7 @@ pub(super) fn main(args: Args) -> Result<ExitCode, Failure> {
     // Whoever judges may have to fetch a tool.
     home.map(|home| home.come_back()).transpose()?;
     let outcome = ended?;
-    let verdicts = porcupine.judge(&outcome.history, &history);
+    let judged = porcupine.judge(&outcome.history, &history);
     let faults = ["fault/", "partial/"]
         .map(|prefix| counts(&outcome.history, prefix))
         .concat();
@@ -236,11 +236,11 @@ pub(super) fn main(args: Args) -> Result<ExitCode, Failure> {
     if !rotations.is_empty() {
         say(&format!("rotations: {}", rotations.join(", ")));
     }
-    verdict::print(&verdicts);
+    verdict::print(&judged);
     if let Some(folder) = &report {
-        super::report::write(&outcome.history, &verdicts, folder)?;
+        super::report::write(&outcome.history, &judged.verdicts, folder)?;
     }
-    let conclusion = verdicts.conclusion();
+    let conclusion = judged.verdicts.conclusion();
     if keep || conclusion != Conclusion::Held || is_history_of_named_directory {
         say(&format!("data and logs are in {}", directory.display()));
     } else {

@@ -1,5 +1,6 @@
 //! Verdicts as lines for people and programs, and the exit code that follows from them.
 
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use chaos::check::{self, Conclusion, Finding, Porcupine, Verdicts, porcupine};
@@ -25,9 +26,17 @@ pub(super) struct PorcupineFlags {
     porcupine_cache: Option<PathBuf>,
 }
 
+/// The verdicts on a history, and what limits them.
+pub(super) struct Judged {
+    pub(super) verdicts: Verdicts,
+    /// By the name of the check.
+    excused: BTreeMap<String, BTreeMap<&'static str, u64>>,
+    starved_seconds: u64,
+}
+
 impl PorcupineFlags {
     /// Judges a history, which `file` holds.
-    pub(super) fn judge(&self, history: &History, file: &Path) -> Verdicts {
+    pub(super) fn judge(&self, history: &History, file: &Path) -> Judged {
         let cache = self.porcupine_cache.clone();
         let cache = cache.unwrap_or_else(|| std::env::temp_dir().join("mesoraft-porcupine"));
         let asked = match self.porcupine {
@@ -38,16 +47,25 @@ impl PorcupineFlags {
                 timeout: porcupine::TIMEOUT,
             },
         };
-        check::all(history, &asked)
+        let (excused, verdicts) = check::judge(history)
+            .into_iter()
+            .map(|it| ((it.verdict.check.clone(), it.excused), it.verdict))
+            .unzip();
+        Judged {
+            verdicts: check::conclude(history, verdicts, &asked),
+            excused,
+            starved_seconds: check::starved_time(history) / 1_000_000,
+        }
     }
 }
 
 /// Prints a line for each check and defect, and what they amount to.
-pub(super) fn print(verdicts: &Verdicts) {
+pub(super) fn print(judged: &Judged) {
+    let verdicts = &judged.verdicts;
     let mut rows = Vec::new();
     let mut details = Vec::new();
     for verdict in &verdicts.verdicts {
-        let (word, detail) = match &verdict.finding {
+        let (word, mut detail) = match &verdict.finding {
             Finding::Held { looked_at } => ("held", format!("{looked_at} checked")),
             Finding::Violated { count, violations } => {
                 let shown = violations.iter().take(SHOWN_MAX);
@@ -62,6 +80,9 @@ pub(super) fn print(verdicts: &Verdicts) {
             Finding::Undecided { why } => ("undecided", why.clone()),
             Finding::NothingToCheck => ("-", "nothing to check".to_owned()),
         };
+        for (excuse, count) in judged.excused.get(&verdict.check).into_iter().flatten() {
+            detail += &format!(", {count} excused as {excuse}");
+        }
         rows.push(vec![word.to_owned(), verdict.check.clone(), detail]);
     }
     table(&rows).iter().for_each(|line| say(line));
@@ -76,8 +97,13 @@ pub(super) fn print(verdicts: &Verdicts) {
     for reason in invalid {
         say(&format!("not valid: {reason}"));
     }
+    if let seconds @ 1.. = judged.starved_seconds {
+        say(&format!(
+            "starved of CPU time for {seconds} s, which time bounds do not count"
+        ));
+    }
     let calls = verdicts.acknowledged;
-    say(&match verdicts.conclusion() {
+    let conclusion = match verdicts.conclusion() {
         Conclusion::Held => format!("verdict: everything held ({calls} acknowledged calls)"),
         Conclusion::Violated => format!("verdict: VIOLATED ({calls} acknowledged calls)"),
         Conclusion::NotDecided if !short.is_empty() => format!(
@@ -85,7 +111,15 @@ pub(super) fn print(verdicts: &Verdicts) {
             shortfall(&short)
         ),
         Conclusion::NotDecided => format!("verdict: not decided ({calls} acknowledged calls)"),
-    });
+    };
+    let idle = verdicts
+        .verdicts
+        .iter()
+        .filter(|it| it.finding == Finding::NothingToCheck);
+    match Vec::from_iter(idle.map(|it| it.check.as_str())).join(", ") {
+        idle if idle.is_empty() => say(&conclusion),
+        idle => say(&format!("{conclusion}; nothing to check for: {idle}")),
+    }
 }
 
 /// What a run was too short to show, in one sentence.

@@ -1,0 +1,256 @@
+//! A history with [rollbacks](Rollback), divided into parts in which every acknowledged write must count.
+//!
+//! A part ends where a rollback begins: calls that are open then become unknown. The next part begins with everything that
+//! the restored state must contain. Of the time that may be lost,
+//!
+//! * writes of registers have an unknown outcome, and reads are left out;
+//! * tasks that changed are left out for good, except that they must not start again;
+//! * the numbers of the log go back, so replica samples, event streams and ZooKeeper sessions count only if they begin later.
+
+use std::borrow::Cow;
+use std::collections::BTreeSet;
+use std::ops::Range;
+
+use zk_client::Code;
+
+use super::facts::Facts;
+use super::tasks::{Class, TaskKey, class, stream_subject};
+use crate::history::note::{self, Note};
+use crate::history::zookeeper::{self, Observation};
+use crate::history::{Call, Coverage, History, Micros, Operation, Outcome, Phase, Record, Rollback, Seen, Sight};
+
+pub(super) fn rollbacks(facts: &Facts<'_>) -> Vec<Rollback> {
+    let mut rollbacks = Vec::from_iter(facts.notes().filter_map(|(_, note)| match note {
+        Note::Rollback(rollback) => Some(rollback),
+        _ => None,
+    }));
+    rollbacks.sort_by_key(|it| it.began);
+    rollbacks
+}
+
+/// Each part has the lines of the whole history, so that evidence keeps its numbers.
+pub(crate) fn parts(history: &History) -> Vec<Cow<'_, History>> {
+    let facts = Facts::of(history);
+    let rollbacks = rollbacks(&facts);
+    let Some(first) = rollbacks.first() else {
+        return vec![Cow::Borrowed(history)];
+    };
+    let mut parts = vec![until(history.clone(), first.began)];
+    let mut lost = first.kept_until..first.ended;
+    for (index, rollback) in rollbacks.iter().enumerate() {
+        lost = lost.start.min(rollback.kept_until)..lost.end.max(rollback.ended);
+        let end = rollbacks.get(index + 1).map_or(Micros::MAX, |next| next.began);
+        if lost.end < end {
+            let mut after = After::new(&facts, lost.clone());
+            parts.push(until(edit(history.clone(), |record| after.keeps(record)), end));
+        }
+    }
+    parts.into_iter().map(Cow::Owned).collect()
+}
+
+/// Blanks the records that `keeps` rejects.
+fn edit(mut history: History, mut keeps: impl FnMut(&mut Record) -> bool) -> History {
+    for record in &mut history.records {
+        if !keeps(record) {
+            let name = String::new();
+            *record = Record::Coverage(Coverage { name, count: 0 });
+        }
+    }
+    history
+}
+
+fn forget_outcome(call: &mut Call) {
+    let reason = "a rollback".to_owned();
+    (call.returned, call.outcome) = (None, Outcome::Unknown { reason });
+}
+
+fn until(history: History, end: Micros) -> History {
+    edit(history, |record| match record {
+        Record::Call(call) => {
+            if call.returned.is_some_and(|at| at >= end) {
+                forget_outcome(call);
+            }
+            call.called < end
+        }
+        Record::Phase(phase) => phase.at < end,
+        Record::Seen(seen) => seen.at < end,
+        Record::Replica(sample) => sample.at < end,
+        Record::Fault(fault) => fault.at < end,
+        Record::Run(_) | Record::Coverage(_) | Record::Remark(_) => true,
+    })
+}
+
+/// The filter for the part after the time `lost`.
+struct After<'a> {
+    lost: Range<Micros>,
+    changed: BTreeSet<TaskKey<'a>>,
+    /// The first write of the restored cluster. A restore waits for all its members, so no bound applies before it.
+    resumed: Option<Micros>,
+    /// Observers that have begun a stream or a session since.
+    fresh: BTreeSet<String>,
+}
+
+impl<'a> After<'a> {
+    fn new(facts: &Facts<'a>, lost: Range<Micros>) -> After<'a> {
+        let mut changed = BTreeSet::new();
+        let overlaps = |call: &Call| call.called <= lost.end && call.latest() >= lost.start;
+        for call in facts.calls.iter().filter(|it| it.is.is_write() && overlaps(it.is)) {
+            changed.extend(tasks_of(&call.is.operation));
+        }
+        for (_, seen, sight) in facts.sights() {
+            let is_news = match sight {
+                Sight::Updated { state, uuid, .. } => {
+                    !(uuid.is_empty() && matches!(class(state), Some(Class::Step(_))))
+                }
+                _ => true,
+            };
+            if is_news && (lost.start..=lost.end).contains(&seen.at) {
+                changed.extend(task_of(sight));
+            }
+        }
+        let writes = facts.calls.iter().map(|call| call.is);
+        let writes = writes.filter(|it| it.called > lost.end && it.is_write() && it.is_acknowledged());
+        After {
+            resumed: writes.map(Call::latest).min(),
+            lost,
+            changed,
+            fresh: BTreeSet::new(),
+        }
+    }
+
+    fn keeps(&mut self, record: &mut Record) -> bool {
+        match record {
+            Record::Call(call) => self.keeps_call(call),
+            Record::Seen(seen) => self.keeps_sight(seen),
+            Record::Replica(sample) => sample.at > self.lost.end,
+            Record::Phase(begun) if begun.phase != Phase::End && begun.at <= self.lost.end => {
+                self.resumed.map(|at| begun.at = at).is_some()
+            }
+            _ => true,
+        }
+    }
+
+    fn keeps_call(&self, call: &mut Call) -> bool {
+        if let Operation::Launch { framework, tasks, .. } = &mut call.operation {
+            tasks.retain(|task| !self.changed.contains(&(framework.as_str(), task.as_str())));
+        }
+        if tasks_of(&call.operation).iter().any(|it| self.changed.contains(it)) {
+            return false;
+        }
+        if call.latest() < self.lost.start || call.called > self.lost.end {
+            return true;
+        }
+        let may_count = call.is_write() && !call.is_refused();
+        forget_outcome(call);
+        may_count
+    }
+
+    fn keeps_sight(&mut self, seen: &Seen) -> bool {
+        let begins = match &seen.what {
+            Sight::StreamEvent { event, .. } if event == note::EVENT => return true,
+            Sight::StreamEvent { event, state, .. } if event == zookeeper::EVENT => match serde_json::from_str(state) {
+                // The backup may be older than the workload's nodes.
+                Ok(Observation::Unexpected(code)) if code == Code::NO_NODE.to_string() => return false,
+                Ok(Observation::Opened { sent, .. }) => sent > self.lost.end,
+                _ => false,
+            },
+            Sight::StreamEvent { .. } => false,
+            Sight::StreamBegun { resumed, .. } => !resumed && seen.at > self.lost.end,
+            Sight::Started { .. } => return true,
+            sight => return task_of(sight).is_none_or(|task| !self.changed.contains(&task)),
+        };
+        if begins {
+            self.fresh.insert(seen.observer.clone());
+        }
+        self.fresh.contains(&seen.observer)
+    }
+}
+
+fn tasks_of(operation: &Operation) -> Vec<TaskKey<'_>> {
+    match operation {
+        Operation::Launch { framework, tasks, .. } => tasks.iter().map(|it| (&**framework, &**it)).collect(),
+        Operation::Kill { framework, task }
+        | Operation::Acknowledge { framework, task, .. }
+        | Operation::ReadTask { framework, task, .. }
+        | Operation::Report { framework, task, .. } => vec![(framework, task)],
+        _ => Vec::new(),
+    }
+}
+
+fn task_of(sight: &Sight) -> Option<TaskKey<'_>> {
+    match sight {
+        Sight::Updated { framework, task, .. }
+        | Sight::LaunchReceived { framework, task, .. }
+        | Sight::Started { framework, task, .. }
+        | Sight::KillReceived { framework, task, .. } => Some((framework, task)),
+        Sight::StreamEvent { subject, .. } => stream_subject(subject),
+        _ => None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::check::fixture::Story;
+
+    fn violated(story: &Story) -> Vec<String> {
+        let verdicts = crate::check::check(&story.history()).into_iter();
+        verdicts.filter(|it| it.is_violated()).map(|it| it.check).collect()
+    }
+
+    fn write(story: &mut Story, value: &str) {
+        let call = story.write("r", value);
+        story.ok(call, "");
+    }
+
+    fn run_task(story: &mut Story, task: &str) {
+        let launch = story.launch(task, task);
+        story.ok(launch, "");
+        let report = story.report("a", task, "TASK_RUNNING", task);
+        story.ok(report, "");
+        story.read_task(task, "TASK_RUNNING");
+    }
+
+    /// `before` happens between the backup and the restore.
+    fn restored(before: impl Fn(&mut Story)) -> Story {
+        let mut story = Story::default();
+        write(&mut story, "overwritten");
+        write(&mut story, "saved");
+        run_task(&mut story, "saved");
+        let backup = story.now + 1;
+        write(&mut story, "lost");
+        run_task(&mut story, "lost");
+        before(&mut story);
+        story.now += 1;
+        story.record(Rollback::new(backup, story.now, story.now).into());
+        story
+    }
+
+    const REGISTERS: [&str; 2] = ["acknowledged-registers-kept", "linearizable-registers"];
+
+    #[test]
+    fn a_restore_may_lose_only_what_followed_the_backup() {
+        let mut story = restored(|_| {});
+        story.read_task("lost", "");
+        story.read_task("saved", "TASK_RUNNING");
+        let (mut older, mut forgetful) = (story.clone(), story.clone());
+        story.read("r", "saved");
+        assert_eq!(violated(&story), [""; 0]);
+        older.read("r", "overwritten");
+        assert_eq!(violated(&older), REGISTERS);
+        forgetful.read_task("saved", "");
+        assert_eq!(
+            violated(&forgetful),
+            ["acknowledged-launches-kept", "linearizable-tasks"]
+        );
+    }
+
+    #[test]
+    fn violations_before_and_after_a_restore_are_found() {
+        assert_eq!(violated(&restored(|story| story.read("r", "saved"))), REGISTERS);
+        let mut story = restored(|_| {});
+        write(&mut story, "new");
+        story.read("r", "saved");
+        assert_eq!(violated(&story), REGISTERS);
+    }
+}

@@ -1,0 +1,75 @@
+//! Facts that the harness adds for the checkers. [`Record`] and [`Sight`] are released and cannot gain a variant, so each
+//! note is stored as a stream event of the type `NOTE`, with the note as JSON in its state. Earlier releases skip these.
+
+use serde::{Deserialize, Serialize};
+
+use super::{Micros, Record, Seen, Sight};
+
+pub(crate) const EVENT: &str = "NOTE";
+pub(crate) const OBSERVER: &str = "harness";
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum Note {
+    /// The write with this id is a compare-and-set: it is rejected unless the register holds `value`.
+    Expects { call: u64, value: String },
+    /// This framework's tasks are lost whenever their agent disconnects.
+    NoCheckpoint { framework: String },
+    /// The hollow agent with this hostname is killed or paused.
+    AgentAway { host: String },
+    /// It runs again.
+    AgentBack { host: String },
+    /// From this time until the note, the run lacked CPU time.
+    Starved { since: Micros },
+    /// See [`Rollback`].
+    Rollback(Rollback),
+}
+
+/// The cluster's state went back, as by a restore. The checkers judge the history before it, and again after it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Rollback {
+    pub(crate) kept_until: Micros,
+    pub(crate) began: Micros,
+    pub(crate) ended: Micros,
+}
+
+impl Rollback {
+    /// Everything that was acknowledged before `kept_until` survives. Clients can see the older state from `began` on, and
+    /// see only one cluster again from `ended` on, which is [`Micros::MAX`] for never.
+    pub fn new(kept_until: Micros, began: Micros, ended: Micros) -> Rollback {
+        Rollback {
+            kept_until,
+            began,
+            ended,
+        }
+    }
+}
+
+impl From<Rollback> for Record {
+    fn from(rollback: Rollback) -> Record {
+        Record::Seen(Seen {
+            at: rollback.began,
+            observer: OBSERVER.to_owned(),
+            what: Note::Rollback(rollback).to_sight(),
+        })
+    }
+}
+
+impl Note {
+    pub(crate) fn to_sight(&self) -> Sight {
+        Sight::StreamEvent {
+            position: 0,
+            event: EVENT.to_owned(),
+            subject: String::new(),
+            state: serde_json::json!(self).to_string(),
+        }
+    }
+
+    /// `None` for other sights, and for the notes of later releases.
+    pub(crate) fn of(sight: &Sight) -> Option<Note> {
+        match sight {
+            Sight::StreamEvent { event, state, .. } if event == EVENT => serde_json::from_str(state).ok(),
+            _ => None,
+        }
+    }
+}
