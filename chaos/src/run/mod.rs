@@ -35,6 +35,7 @@ mod reached;
 mod sampler;
 mod security;
 mod selection;
+mod starvation;
 mod store;
 
 use std::collections::BTreeMap;
@@ -54,6 +55,7 @@ use self::arena::Arena;
 pub use self::config::{Config, UsageError};
 use self::dice::Dice;
 pub use self::disks::serve_volume;
+use self::faults::FaultError;
 use self::load::Load;
 pub use self::machine::{Home, enter_name_spaces};
 pub use self::machines::Lifecycle;
@@ -152,6 +154,7 @@ pub async fn run_plan(
         phases = phases(&arena, kinds.clone(), &workloads, fleet.as_ref(), stop) => phases,
         () = sampler.run() => unreachable!("the sampler goes on for ever"),
         () = arena.cluster.keep() => unreachable!("the keeper goes on for ever"),
+        () = starvation::measure(&arena) => unreachable!("it measures for ever"),
         error = arena.enforce() => Err(error),
         () = tell_progress(&arena.recorder, tell) => unreachable!("it is told for ever"),
     };
@@ -185,6 +188,7 @@ pub async fn run_plan(
             .iter()
             .map(|failure| format!("the harness failed: {failure}")),
     );
+    not_valid.extend(tally.inconclusive);
     let mut defects = tally.defects;
     defects.extend(arena.cluster.deaths());
     defects.extend(fleet.iter().flat_map(|fleet| fleet.deaths()));
@@ -255,6 +259,7 @@ async fn phases(
         started = await_start(arena) => started?,
         _ = stop.wait_for(|stop| *stop) => bail!("interrupted before the cluster had started"),
     }
+    faults::hold_version(arena).await?;
     if let Some(identities) = Identities::of(arena) {
         identities.adopt().await?;
     }
@@ -318,6 +323,7 @@ async fn restore_and_check(
         let more = nemesis.run(arena.config.duration / RESTORES_SHARE, stop).await;
         tally.defects.extend(more.defects);
         tally.failures.extend(more.failures);
+        tally.inconclusive.extend(more.inconclusive);
         arena.switchboard.heal();
     }
     match fleet.upgrade_masters().await {
@@ -351,7 +357,7 @@ async fn hurt_and_heal<'a>(
     let is_equal = tokio::join!(await_equal(arena), pause(HEALED, stop)).0;
     if !is_equal {
         let sentence = format!("the replicas have not converged {EQUAL_LIMIT:?} after all faults ended");
-        tally.defects.push(sentence);
+        tally.note("healing", FaultError::late(arena, sentence, EQUAL_LIMIT));
     }
     Ok((tally, calm))
 }

@@ -40,6 +40,8 @@ pub(crate) struct Tally {
     pub(crate) leader_kills: u64,
     /// What the cluster did that it must not do.
     pub(crate) defects: Vec<String>,
+    /// Time limits that were exceeded without enough CPU time.
+    pub(crate) inconclusive: Vec<String>,
     /// Failures of this harness.
     pub(crate) failures: Vec<String>,
     /// Why a kind was not possible, the last reason.
@@ -55,6 +57,7 @@ impl Tally {
                 tracing::warn!(name, sentence, "defect");
                 self.defects.push(format!("{name}: {sentence}"));
             }
+            FaultError::Starved(sentence) => self.inconclusive.push(format!("{name}: {sentence}")),
             FaultError::Harness(error) => {
                 tracing::error!(name, error = format!("{error:#}"), "the harness failed");
                 self.failures.push(format!("{name}: {error:#}"));

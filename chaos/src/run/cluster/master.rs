@@ -87,6 +87,13 @@ impl Master {
         self.node_id.store(node_id, Ordering::Relaxed);
     }
 
+    /// The member of another place moves here. Its samples must not repeat the counters that it had there.
+    pub(crate) fn take_over(&self, old: &Master) {
+        self.set_node_id(old.node_id.swap(0, Ordering::Relaxed));
+        self.starts.fetch_max(old.starts(), Ordering::Relaxed);
+        self.disks.fetch_max(old.disks(), Ordering::Relaxed);
+    }
+
     pub(crate) fn is_member(&self) -> bool {
         self.node_id() != 0
     }

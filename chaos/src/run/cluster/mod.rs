@@ -79,6 +79,8 @@ pub(crate) struct Cluster {
     /// The nodes that have the flag `--spare`, whatever their role is by now.
     spare_ids: Mutex<BTreeSet<u64>>,
     tuning: Vec<String>,
+    /// Whether masters of two builds run side by side throughout, with a held cluster version.
+    pub(crate) mixes_builds: bool,
     /// Which of the two programs each place runs.
     programs: Mutex<Vec<PathBuf>>,
     /// Ends that nobody had planned, one sentence each.
@@ -141,6 +143,7 @@ impl Cluster {
         let programs = vec![config.program.clone(); places];
         let founders = addresses.into_iter().take(config.masters).collect();
         Ok(Cluster {
+            mixes_builds: can_mix_builds(&config),
             next_node_id: AtomicU64::new(config.masters as u64 + 1),
             directory,
             masters,
@@ -189,6 +192,9 @@ impl Cluster {
 
     /// Starts the founders with `flags`, and the spares.
     async fn start_masters(&self, flags: &[String]) -> Result<()> {
+        for place in 0..self.masters.len() {
+            self.set_program(place, self.nth_build(place));
+        }
         for (master, node_id) in self.masters.iter().zip(1..).take(self.founders.len()) {
             master.set_node_id(node_id);
             self.start_master_with(master, flags).await?;
@@ -211,7 +217,6 @@ impl Cluster {
         for master in &self.masters {
             master.wipe()?;
             master.set_node_id(0);
-            self.set_program(master.place, &self.config.program);
         }
         let mut given = self.config.master_flags.iter();
         if !given.any(|flag| flag.contains("_reregister_timeout")) {
@@ -243,6 +248,13 @@ impl Cluster {
         node_id
     }
 
+    /// The two builds in turn, if they are mixed.
+    pub(crate) fn nth_build(&self, number: usize) -> &Path {
+        let other = self.config.other_program.as_ref();
+        let other = other.filter(|_| self.mixes_builds && number % 2 == 1);
+        other.unwrap_or(&self.config.program)
+    }
+
     /// Which program the master at this place runs from its next start on.
     pub(crate) fn set_program(&self, place: usize, program: &Path) {
         if let Some(slot) = lock(&self.programs).get_mut(place) {
@@ -264,7 +276,8 @@ impl Cluster {
         let node_id = master.node_id();
         let others = self.members().filter(|other| other.place != master.place);
         let others: Vec<SocketAddr> = others.map(|other| other.address.raft).collect();
-        let entry = match node_id <= self.founders.len() as u64 {
+        // A founder that has moved no longer has the address in `--initial_cluster`.
+        let entry = match master.place < self.founders.len() && node_id == master.place as u64 + 1 {
             true => self
                 .named_founders
                 .as_deref()
@@ -369,6 +382,15 @@ impl Cluster {
         }
         result
     }
+}
+
+/// The release that can hold the cluster version by a command also introduced repairs.
+fn can_mix_builds(config: &Config) -> bool {
+    let can_hold = |program: &PathBuf| {
+        let help = std::process::Command::new(program).args(["members", "--help"]).output();
+        help.is_ok_and(|help| String::from_utf8_lossy(&help.stdout).contains("hold-version"))
+    };
+    config.other_program.as_ref().is_some_and(can_hold) && can_hold(&config.program)
 }
 
 fn namespace(wires: Option<&Wires>, host: Host) -> Result<Option<Namespace>> {

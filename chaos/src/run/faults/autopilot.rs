@@ -28,12 +28,13 @@ pub(super) async fn host_outage(arena: &Arc<Arena>, mut dice: Dice) -> Result<Be
             leaders.any(|(_, it)| it.voters.len() == voters && it.learners.contains_key(&node_id))
         });
         let is_replaced = is_replaced.await;
-        restart(arena, vec![place]).await?;
+        restart(Arc::clone(&arena), vec![place]).await?;
         match is_replaced {
             true => Ok(()),
-            false => Err(FaultError::Defect(format!(
-                "no spare has replaced node {node_id} after {limit:?}"
-            ))),
+            false => {
+                let sentence = format!("no spare has replaced node {node_id} after {limit:?}");
+                Err(FaultError::late(&arena, sentence, limit))
+            }
         }
     };
     Ok(Begun::new(vec![name], whether_leads(leads), Duration::ZERO, end))

@@ -66,7 +66,7 @@ pub(super) async fn wipe(arena: &Arc<Arena>, always_returns: bool, mut dice: Dic
 
 /// Another build may be a release without automatic repair.
 fn repairs_itself(arena: &Arena) -> bool {
-    arena.config.other_program.is_none()
+    arena.config.other_program.is_none() || arena.cluster.mixes_builds
 }
 
 async fn stop_victim<'a>(arena: &'a Arena, dice: &mut Dice) -> Result<(&'a Master, bool), FaultError> {
@@ -158,10 +158,10 @@ async fn recover(
     });
     match has_recovered.await {
         true => Ok(()),
-        false => Err(FaultError::Defect(format!(
-            "{} has not repaired its directory after {BACK_LIMIT:?}",
-            victim.name()
-        ))),
+        false => {
+            let sentence = format!("{} has not repaired its directory after {BACK_LIMIT:?}", victim.name());
+            Err(FaultError::late(arena, sentence, BACK_LIMIT))
+        }
     }
 }
 

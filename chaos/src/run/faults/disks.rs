@@ -142,7 +142,7 @@ pub(super) async fn fill(arena: &Arc<Arena>, mut dice: Dice) -> Result<Begun, Fa
                     "master-{} knows no leader {BACK_LIMIT:?} after its disk was full",
                     place + 1
                 );
-                Err(FaultError::Defect(sentence))
+                Err(FaultError::late(&again, sentence, BACK_LIMIT))
             }
         }
     };

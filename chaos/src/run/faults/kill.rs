@@ -83,7 +83,7 @@ pub(super) async fn restart(arena: Arc<Arena>, places: Vec<usize>) -> Result<(),
                 .map(|master| master.name())
                 .unwrap_or_default();
             let sentence = format!("{name} knows no leader {BACK_LIMIT:?} after its restart");
-            return Err(FaultError::Defect(sentence));
+            return Err(FaultError::late(&arena, sentence, BACK_LIMIT));
         }
     }
     Ok(())

@@ -114,7 +114,7 @@ async fn join(arena: &Arena, place: usize) -> Result<(), FaultError> {
             },
         );
         let sentence = format!("node {node_id} joined a fault-free cluster and is not a voter after {BACK_LIMIT:?}");
-        return Err(FaultError::Defect(sentence));
+        return Err(FaultError::late(arena, sentence, BACK_LIMIT));
     }
     arena.recorder.end(call, Outcome::Ok { value: String::new() });
     complete_promotion(arena, node_id).await

@@ -17,6 +17,7 @@ mod overload;
 mod partial;
 mod partition;
 mod pause;
+mod relocation;
 mod upgrade;
 
 use std::sync::Arc;
@@ -26,12 +27,14 @@ use std::time::Duration;
 use futures_util::future::BoxFuture;
 
 pub(crate) use self::availability::{Surroundings, lack_of_prlimit, obstacle};
-pub(crate) use self::upgrade::rolling_restart;
+pub(crate) use self::relocation::move_master;
+pub(crate) use self::upgrade::{hold_version, rolling_restart};
 use super::arena::Arena;
 use super::dice::Dice;
+use crate::check::starvation::Starvation;
 use crate::conditions::Conditions;
 use crate::fault::{AnyFault, FaultKind};
-use crate::history::{FaultRecord, Record};
+use crate::history::{FaultRecord, Micros, Record};
 use crate::partial::Kind;
 
 /// Shortest and longest time that most faults hold: some elections long.
@@ -48,8 +51,22 @@ pub(crate) enum FaultError {
     NotNow(String),
     /// The cluster did something it must not do.
     Defect(String),
+    /// It took too long, but lacked CPU time.
+    Starved(String),
     /// This harness failed.
     Harness(anyhow::Error),
+}
+
+impl FaultError {
+    /// A wait has just reached its `limit`.
+    pub(crate) fn late(arena: &Arena, sentence: String, limit: Duration) -> FaultError {
+        let now = arena.recorder.now();
+        let wait = now.saturating_sub(limit.as_micros() as Micros)..now;
+        match Starvation::in_notes(arena.recorder.notes()).explains_timeout(&wait) {
+            Some(why) => FaultError::Starved(format!("{sentence}, but {why}")),
+            None => FaultError::Defect(sentence),
+        }
+    }
 }
 
 impl From<anyhow::Error> for FaultError {

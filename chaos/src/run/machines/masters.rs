@@ -17,6 +17,7 @@ impl From<FaultError> for FleetError {
         match error {
             FaultError::NotNow(reason) => FleetError::Refused(reason),
             FaultError::Defect(sentence) => FleetError::Defect(sentence),
+            FaultError::Starved(sentence) => FleetError::Harness(sentence),
             FaultError::Harness(error) => harness(error),
         }
     }
@@ -82,10 +83,11 @@ impl RealFleet {
             ready.count() == arena.cluster.members().count()
         });
         match is_back.await {
-            true => Ok(()),
-            false => Err(FleetError::Defect(format!(
-                "no leader {BACK_LIMIT:?} after the restore"
-            ))),
+            true => faults::hold_version(arena).await.map_err(harness),
+            false => {
+                let sentence = format!("no leader {BACK_LIMIT:?} after the restore");
+                Err(FaultError::late(arena, sentence, BACK_LIMIT).into())
+            }
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Joins, renewals, revocations and rotations of the authority during the faults, as in `docs/security/identities.md`.
+//! Joins, moves, departures, renewals, revocations and rotations of the authority during the faults, as in `docs/security/identities.md`.
 //!
 //! The cluster adopts its CAs before the faults. Its agents get certificates with a framework's token and keep their shared
 //! credential, because the run marks them gone and brings them back, which a machine's identity is there to prevent.
@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use anyhow::{Result, bail, ensure};
 use client::{Encoding, Operator};
-use enrollment::{Call, Overview};
+use enrollment::{Bundle, Call, Claim, Overview, Role};
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
@@ -109,48 +109,74 @@ impl<'a> Identities<'a> {
             .map(drop)
     }
 
-    /// Lets a new machine join, and revokes it. It and the first one must then stay out.
-    pub(super) async fn join_and_revoke(&self, round: u32, faults_end: &CancellationToken) -> Result<(), FaultError> {
-        let (name, address) = (&format!("visitor-{round}"), &nth(VISITORS, round));
-        let (token, flags, revocation) = (
-            ["agent", "--addresses", address],
-            ["--ip", address],
-            ["identities", "revoke", address],
-        );
-        let join = || async {
-            self.join_with(&token, name, &flags).await?;
+    /// A new machine joins, changes its address, leaves, joins again, and is revoked. Its former identities, and that of the
+    /// first machine, must then stay out.
+    pub(super) async fn visit(&self, round: u32, faults_end: &CancellationToken) -> Result<(), FaultError> {
+        let (name, again) = (&format!("visitor-{round}"), &format!("visitor-{round}-again"));
+        let (first, second) = (&nth(VISITORS, 2 * round), &nth(VISITORS, 2 * round + 1));
+        // The masters see its requests come from elsewhere, as behind NAT.
+        let join = async |name: &str, address: &str| {
+            let token = ["agent", "--addresses", address];
+            self.join_with(&token, name, &["--ip", address]).await?;
             ensure!(self.is_accepted(name).await?, "the masters reject {name}");
-            Ok(())
+            Ok(self.bundle(name)?.identity)
         };
-        retry("a join", faults_end, join).await?;
+        let joined = retry("a join", faults_end, || join(name, first)).await?;
+        let moved = retry("a change of address", faults_end, || join(name, second)).await?;
+        if moved.id != joined.id || moved.address != second.parse().ok() {
+            let (id, principal) = (moved.id, moved.principal);
+            let sentence = format!(
+                "identity {} moved to {second}, and became {id} of {principal}",
+                joined.id
+            );
+            return Err(FaultError::Defect(sentence));
+        }
+        retry("a departure", faults_end, || self.leave(name)).await?;
+        self.expect_rejection(name, faults_end).await?;
+        retry("a join after a departure", faults_end, || join(again, second)).await?;
+        let revocation = ["identities", "revoke", second];
         retry("a revocation", faults_end, || self.operate(&revocation)).await?;
-        for name in [name, "visitor-1"] {
-            if retry("the rejection of a revoked machine", faults_end, || {
-                self.is_accepted(name)
-            })
-            .await?
-            {
-                return Err(FaultError::Defect(format!(
-                    "{name} was revoked, but the masters still accept it"
-                )));
-            }
+        for name in [name, again, "visitor-1-again"] {
+            self.expect_rejection(name, faults_end).await?;
         }
         Ok(())
     }
 
+    /// The request of `mesoraft leave`, which itself needs an installed service.
+    async fn leave(&self, name: &str) -> Result<()> {
+        let (bundle, mut claim) = (self.bundle(name)?, Claim::default());
+        (claim.role, claim.identity, claim.secret) = (Role::Agent, Some(bundle.identity), bundle.secret);
+        let pending: Option<String> = self.masters().enrollment(&Call::Leave(claim, false)).await??;
+        pending.map_or(Ok(()), |it| bail!(it))
+    }
+
+    async fn expect_rejection(&self, name: &str, faults_end: &CancellationToken) -> Result<(), FaultError> {
+        match retry("the rejection of a former machine", faults_end, || {
+            self.is_accepted(name)
+        })
+        .await?
+        {
+            true => Err(FaultError::Defect(format!(
+                "{name} has left or was revoked, but the masters still accept it"
+            ))),
+            false => Ok(()),
+        }
+    }
+
+    fn bundle(&self, name: &str) -> Result<Bundle> {
+        let file = self.security.directory.join(name).join(Bundle::FILE);
+        Ok(serde_json::from_slice(&std::fs::read(file)?)?)
+    }
+
     /// Without the command, because its list of masters and its CA may be outdated.
     async fn is_accepted(&self, name: &str) -> Result<bool> {
-        let file = self.security.directory.join(name).join(enrollment::Bundle::FILE);
-        let enrollment::Bundle { identity, secret, .. } = serde_json::from_slice(&std::fs::read(file)?)?;
-        Ok(self
-            .masters()
-            .enrollment::<enrollment::Bundle>(&Call::Refresh {
-                identity,
-                secret,
-                requests: None,
-            })
-            .await?
-            .is_ok())
+        let Bundle { identity, secret, .. } = self.bundle(name)?;
+        let refresh = Call::Refresh {
+            identity,
+            secret,
+            requests: None,
+        };
+        Ok(self.masters().enrollment::<Bundle>(&refresh).await?.is_ok())
     }
 
     fn masters(&self) -> Operator {

@@ -44,15 +44,20 @@ pub(in crate::run) async fn run(arena: &Arc<Arena>, faults_end: &CancellationTok
     let rotation = Rotation { arena, security };
     let mut current = security.secrets.first.clone();
     let (mut rounds, mut renewals, mut keys, identities) = (0, 0, 0, Identities::of(arena));
+    let mut moves = 0;
     loop {
         rounds += 1;
+        // The bounds of `--partial` do not allow for restarts.
+        if arena.plan.partial.is_none() {
+            moves += usize::from(move_master(arena, rounds, faults_end).await?);
+        }
         let renewal = async {
             let Some(identities) = &identities else {
                 return rotation
                     .renew_certificates(LIFETIMES[rounds % LIFETIMES.len()], (rounds > 1).then_some(faults_end))
                     .await;
             };
-            identities.join_and_revoke(rounds as u32, faults_end).await?;
+            identities.visit(rounds as u32, faults_end).await?;
             // The bounds of `--partial` do not allow for the connections that a rotation closes.
             match arena.plan.partial {
                 None => identities.rotate(faults_end).await.map(|()| true),
@@ -66,7 +71,6 @@ pub(in crate::run) async fn run(arena: &Arc<Arena>, faults_end: &CancellationTok
         if faults_end.run_until_cancelled(sleep(ROUND_PAUSE)).await.is_none() {
             break;
         }
-        // The bounds of `--partial` do not allow for restarts.
         if rounds % ROUNDS_PER_KEY == 1 && arena.plan.partial.is_none() {
             let Some(_calm) = faults_end.run_until_cancelled(arena.calm.write()).await else {
                 break;
@@ -84,11 +88,29 @@ pub(in crate::run) async fn run(arena: &Arc<Arena>, faults_end: &CancellationTok
         ("secrets-key", keys),
         ("authority", if_issued(renewals)),
         ("joined-and-revoked", if_issued(rounds)),
+        ("moved-left-and-rejoined", if_issued(rounds)),
+        ("master-moved", moves),
     ] {
         let (name, count) = (format!("rotation/{what}"), count as u64);
         arena.recorder.record(Record::Coverage(Coverage { name, count }));
     }
     Ok(())
+}
+
+/// Returns whether a master has moved.
+async fn move_master(arena: &Arc<Arena>, round: usize, faults_end: &CancellationToken) -> Result<bool, FaultError> {
+    let Some(_calm) = faults_end.run_until_cancelled(arena.calm.write()).await else {
+        return Ok(false);
+    };
+    match faults::move_master(arena, Dice::new(arena.config.seed ^ round as u64)).await {
+        Err(FaultError::NotNow(reason)) => {
+            tracing::info!(reason, "no master moves in this round");
+            Ok(false)
+        }
+        begun => faults::complete_procedure(arena, FaultKind::ReplaceMember, begun?)
+            .await
+            .map(|()| true),
+    }
 }
 
 #[derive(Clone, Copy)]
