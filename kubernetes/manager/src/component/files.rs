@@ -11,6 +11,7 @@ use kubernetes::supervision::{last_line, sha256};
 use serde_json::Value;
 
 use super::protocol::{BACKUP, Data, ETCDUTL, Origin, Settings, VOLUME};
+use super::replay;
 use crate::cluster::etcd::member_id;
 use crate::{backup, remove_dir};
 
@@ -51,7 +52,7 @@ pub(super) fn prepare(settings: &Settings) -> Result<()> {
                 .context("cannot restore the backup")
         }
         Origin::Survivor { arguments, revision } => {
-            let copy = |snapshot: &Path| Ok(fs::copy(previous_database()?, snapshot).map(drop)?);
+            let copy = |snapshot: &Path| replay::write_database(settings, &previous_data()?, snapshot);
             // Only a streamed snapshot ends with a hash.
             let arguments = [arguments, &["--skip-hash-check".to_owned()][..]].concat();
             data.restore(copy, &arguments, *revision)
@@ -61,14 +62,14 @@ pub(super) fn prepare(settings: &Settings) -> Result<()> {
     }
 }
 
-/// The database of the newest member that has run on this volume.
-fn previous_database() -> Result<PathBuf> {
+/// The data directory of the newest member that has run on this volume.
+fn previous_data() -> Result<PathBuf> {
     let mut databases = BTreeMap::new();
     for entry in fs::read_dir(VOLUME)? {
         let entry = entry?;
-        let (name, database) = (entry.file_name(), entry.path().join("member/snap/db"));
-        if let Some(id) = name.to_str().and_then(member_id).filter(|_| database.exists()) {
-            databases.insert(id, database);
+        let (name, has_database) = (entry.file_name(), entry.path().join(replay::DATABASE).exists());
+        if let Some(id) = name.to_str().and_then(member_id).filter(|_| has_database) {
+            databases.insert(id, entry.path());
         }
     }
     let newest = databases.into_values().next_back();

@@ -7,8 +7,10 @@ mod files;
 mod memory;
 mod peer_proxy;
 pub(crate) mod protocol;
+mod replay;
 mod supervisor;
 mod volume;
+mod wal;
 
 use std::time::Duration;
 
