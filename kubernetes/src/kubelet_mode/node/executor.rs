@@ -202,6 +202,10 @@ impl Node {
                 .zip(subscribed.container_id);
             let found = own.and_then(|(own, container)| Groups::of(&own, &container.value));
             self.known.groups = self.known.groups.take().or(found);
+            // Only a new container gets a cgroup, and without one no pod runs here.
+            if self.known.groups.is_none() && self.known.node.is_some() {
+                self.stop("it had no cgroup, and the agent has restarted", Duration::ZERO);
+            }
         } else if let Some(launch) = event.launch {
             self.launch(launch.task);
         } else if let Some(kill) = event.kill {
