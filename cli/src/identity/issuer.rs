@@ -121,6 +121,12 @@ fn unit_of(role: &Role) -> String {
     format!("mesoraft {}", role.name())
 }
 
+/// Whether a peer's expiring certificate is a Kubernetes manager's. A manager renews and reloads it by itself, also after its
+/// expiry. But it shows the new one only to the master that it connects to next, and may keep a connection for months.
+pub(crate) fn is_of_manager(peer: &PeerCertificate) -> bool {
+    peer.units.contains(&unit_of(&Role::Manager))
+}
+
 /// The message about a peer's expiring certificate, with the remedy if nothing renews or reloads it.
 pub(crate) fn with_remedy(peer: &PeerCertificate) -> String {
     let framework = Role::Framework {

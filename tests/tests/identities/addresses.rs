@@ -130,8 +130,12 @@ fn a_restore_returns_a_reused_address_to_its_last_holder_and_revives_no_used_tok
 }
 
 #[test]
-fn a_kubernetes_manager_moves_and_leaves_with_its_master() -> Result<()> {
-    run(&[r#"on 1 init --agent=false --kubernetes
+fn a_kubernetes_manager_renews_and_moves_and_leaves_with_its_master() -> Result<()> {
+    run(&[r#"on 1 init --agent=false --kubernetes --certificate_lifetime=30secs
+        # Its connection to the store outlasts the certificate with which it began.
+        cp $(identity 1 kubernetes-manager)/cert.pem first.pem
+        eventually "openssl x509 -checkend 0 -in first.pem | grep 'will expire'"
+        mesoraft status > status 2>&1; absent '"kubernetes-manager"' status
         own=$(identity_id 1 kubernetes-manager)
         mesoraft join --root=1 --ip=$NET.11 --timeout=2mins
         test $(identity_id 1 kubernetes-manager) = $own

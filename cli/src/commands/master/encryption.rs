@@ -11,7 +11,7 @@ use seams::{Network, Seams};
 use tls::{Purpose, Settings, TlsNetwork};
 
 use crate::flags::Declaration;
-use crate::identity::issuer::{Issuer, with_remedy};
+use crate::identity::issuer::{Issuer, is_of_manager, with_remedy};
 use crate::identity::owner::DataDir;
 use crate::tls_flags::{self, HEADING, RaftTlsFlags, ServerTlsFlags};
 
@@ -166,7 +166,7 @@ fn certificates(port: Port, network: &TlsNetwork, mutual: Option<&TlsNetwork>) -
     certificates.reload_error = status.reload_error;
     certificates.authorities_changed_at = network.authorities_changed_at();
     for peers in [network].into_iter().chain(mutual).map(TlsNetwork::expiring_peers) {
-        for peer in peers.iter() {
+        for peer in peers.iter().filter(|it| !is_of_manager(it)) {
             certificates.add_peer(&with_remedy(peer), peer.blocks_reconnection);
         }
     }
