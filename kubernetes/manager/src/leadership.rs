@@ -67,6 +67,11 @@ impl Leadership {
             .collect()
     }
 
+    pub(crate) async fn statuses(&self) -> Vec<FullStatus> {
+        let clusters = self.clusters.lock().await;
+        clusters.values().map(|(_, status)| status.clone()).collect()
+    }
+
     /// Runs in its own task: if a caller gave up halfway, the copy would differ from the store.
     async fn save(
         &self,

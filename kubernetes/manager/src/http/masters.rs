@@ -5,7 +5,7 @@ use std::time::Duration;
 use client::{LeaderFinder, MasterList};
 use kubernetes_api::{AUTHORIZE_PATH, Access, Grant, OVERVIEW_PATH, Overview};
 use libprocess::{HttpClient, HttpRequest, HttpResponse, Request};
-use serde::de::DeserializeOwned;
+use serde::de::{DeserializeOwned, IgnoredAny};
 use serde_json::json;
 use tokio::time::timeout;
 
@@ -49,6 +49,12 @@ impl Masters {
 
     pub(super) async fn overview(&self, caller: &HttpRequest) -> Result<Overview, HttpResponse> {
         self.ask(caller, Request::get(OVERVIEW_PATH)).await
+    }
+
+    /// Whether the caller may read the masters' own.
+    pub(super) async fn allow_metrics(&self, caller: &HttpRequest) -> bool {
+        let metrics = self.ask::<IgnoredAny>(caller, Request::get("/metrics/snapshot"));
+        metrics.await.is_ok()
     }
 
     async fn ask<T: DeserializeOwned>(&self, caller: &HttpRequest, request: Request) -> Result<T, HttpResponse> {

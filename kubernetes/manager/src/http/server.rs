@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use anyhow::{Context, ensure};
 use futures_util::future::BoxFuture;
-use kubernetes_api::{Access, Changes, RotatedKeys, Spec, Verb, Version};
+use kubernetes_api::{Access, Changes, FullStatus, RotatedKeys, Spec, Verb, Version};
 use libprocess::percent::decode_query;
 use libprocess::{BodyStream, Headers, HttpRequest, HttpResponse, Limits, Message, Method, Server};
 use serde::de::DeserializeOwned;
@@ -112,12 +112,7 @@ impl Endpoints {
         match (request.path.as_str(), Verb::of_path(&request.path)) {
             ("/health", _) => Ok(HttpResponse::text(200, if is_active { "active" } else { "standby" })),
             ("/metrics", _) => {
-                let clusters = if is_active {
-                    let overview = self.masters.overview(request).await?;
-                    overview.clusters.iter().map(|it| overview.full(it)).collect()
-                } else {
-                    Vec::new()
-                };
+                let clusters = self.monitored(request).await?;
                 Ok(HttpResponse::ok(
                     metrics::prometheus::CONTENT_TYPE,
                     gauges::text(is_active, &clusters),
@@ -128,6 +123,24 @@ impl Endpoints {
             _ if !is_active => Err(Error::Standby.into()),
             (_, Some(verb)) => self.operate(verb, request, upload).await,
         }
+    }
+
+    /// The clusters whose gauges the caller gets. A monitor may not view their statuses, which quote tasks.
+    async fn monitored(&self, request: &HttpRequest) -> Result<Vec<FullStatus>, HttpResponse> {
+        let Ok(leadership) = self.service.leadership() else {
+            return Ok(Vec::new());
+        };
+        let (overview, mut others) = (self.masters.overview(request).await?, leadership.statuses().await);
+        others.retain(|it| overview.cluster(&it.status.name).is_none());
+        if !others.is_empty() && !self.masters.allow_metrics(request).await {
+            others.clear();
+        }
+        Ok(overview
+            .clusters
+            .iter()
+            .map(|it| overview.full(it))
+            .chain(others)
+            .collect())
     }
 
     async fn operate(
