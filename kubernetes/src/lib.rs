@@ -66,6 +66,7 @@ pub use config::Config;
 pub use kubelet_mode::framework::{KubeletsConfig, KubeletsOptions, MemoryAccounting};
 pub use kubelet_mode::node::{NodePrograms, check_kubelet_flag, check_machine, run_node_executor};
 pub use kubelet_mode::registration::{check_registration, parse_kubelet_config};
+pub use names::node as node_name;
 pub use task_mode::kubelet_api::KubeletTls;
 
 use agents::Agents;

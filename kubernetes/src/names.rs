@@ -91,7 +91,7 @@ impl ContainerTask {
 
 /// The node that stands for an agent: its host's name, in letters that Kubernetes allows, and its port if that is an unusual
 /// one. An agent that comes back under another id is the same node.
-pub(crate) fn node(hostname: &str, port: u16) -> String {
+pub fn node(hostname: &str, port: u16) -> String {
     let allowed = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '.';
     let name: String = hostname
         .to_ascii_lowercase()

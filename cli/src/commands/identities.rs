@@ -203,6 +203,11 @@ impl Revoke {
             found.iter().map(|it| &*it.principal),
         ))
         .join(", ");
+        let agents = found.iter().filter(|it| it.role == Role::Agent);
+        let addresses = Vec::from_iter(agents.filter_map(|it| Some(it.address?.to_string())));
+        if !addresses.is_empty() {
+            super::departure::warn(&masters, false, |_, ip| addresses.iter().any(|it| it == ip)).await;
+        }
         ensure!(
             self.yes || question::is_agreed(&format!("Revoke {name} ({names})?")),
             "nothing was revoked"

@@ -10,6 +10,7 @@ pub(crate) mod certs;
 pub(crate) mod chaos;
 pub(crate) mod completions;
 pub(crate) mod debug;
+mod departure;
 pub(crate) mod drill;
 pub(crate) mod events;
 pub(crate) mod explain;

@@ -1,5 +1,7 @@
 //! The part of a cluster's status that 0.3.0 did not have. Readers of that release ignore it.
 
+use std::collections::BTreeMap;
+
 use serde::{Deserialize, Serialize};
 
 use crate::Status;
@@ -57,6 +59,8 @@ pub struct Details {
     pub warnings: Vec<String>,
     /// The Nodes cannot be listed, so only their wanted number is known.
     pub are_nodes_unknown: bool,
+    /// The addresses of the machines that know the keys because they have run a member, by agent id.
+    pub member_hosts: BTreeMap<String, String>,
 }
 
 /// The database of one member's etcd.

@@ -90,6 +90,19 @@ impl<'a> Fleet<'a> {
             .collect()
     }
 
+    /// The names that the Nodes of the active agents have, or would have.
+    pub(crate) fn active_nodes(&self) -> BTreeSet<String> {
+        let active = self
+            .listed
+            .agents
+            .iter()
+            .filter(|it| it.active)
+            .map(|it| &it.agent_info);
+        active
+            .filter_map(|info| Some(kubernetes::node_name(&info.hostname, info.port().try_into().ok()?)))
+            .collect()
+    }
+
     fn agent(&self, listed: &Listed) -> Option<Agent> {
         let info = &listed.agent_info;
         let address: SocketAddrV4 = listed.pid().split_once('@')?.1.parse().ok()?;

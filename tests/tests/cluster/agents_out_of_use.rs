@@ -81,7 +81,9 @@ fn an_unreachable_agent_is_not_reported_as_drained() -> Result<()> {
     wait_until("the agent is unreachable", PATIENCE, || {
         Ok(agents(&cluster, &["show", &id])?.contains("  unreachable."))
     })?;
-    let waited = agents(&cluster, &["drain", &id, "--wait"]);
+    let shown: Value = serde_json::from_str(&agents(&cluster, &["show", &id, "-o", "json"])?)?;
+    let host = shown["agent"]["hostname"].as_str().unwrap_or_default();
+    let waited = agents(&cluster, &["drain", host, "--wait"]);
     let expected = format!("agent {id} is unreachable, so its tasks may still run");
     ensure!(
         waited.as_ref().is_err_and(|it| it.to_string().contains(&expected)),

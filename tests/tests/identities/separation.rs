@@ -137,6 +137,7 @@ fn a_revoked_machine_or_principal_is_cut_off_and_stays_out_after_a_failover() ->
         eventually "is_gone $events && is_gone $session"
         finish_task
 
+        agent=$(agent_id 4)
         mesoraft identities revoke $NET.4
         eventually has_agents 0
         mesoraft status > status 2>&1 || true; absent 'does not register' status
@@ -146,8 +147,10 @@ fn a_revoked_machine_or_principal_is_cut_off_and_stays_out_after_a_failover() ->
         fails_with 'was revoked' on 4 join --token_file=agent.token
         fails_with 'was revoked' mesoraft join --token_file=agent.token --ip=$NET.4 --dir=fresh
         has_agents 0
+        eventually "mesoraft api /revoked-agents | grep $agent"
         on 4 join $(token agent)
         eventually has_agents 1
+        mesoraft api /revoked-agents > revoked; absent $agent revoked
 
         eventually mesoraft identities revoke $NET.3
         mesoraft members list > members; absent $NET.3 members

@@ -9,13 +9,17 @@ use std::process::ExitCode;
 use anyhow::bail;
 use clap::Subcommand;
 use client::Operator;
+use pages::path;
+use pages::view::AgentRow;
 use proto::v1::AgentId;
 use proto::v1::master::response::GetAgents;
 
+use super::departure;
 use crate::credential::MasterFlags;
 use crate::duration::MesosDuration;
-use crate::output::say;
+use crate::output::{complain, say};
 use crate::question::is_agreed;
+use crate::views;
 use crate::watch::ViewFlags;
 pub(super) use table::state;
 
@@ -97,7 +101,10 @@ async fn run(operator: &Operator, action: Action) -> anyhow::Result<()> {
             mark_gone,
             wait,
         } => {
-            let id = named(&agents().await?, &agent)?;
+            let id = find(operator, &agent).await?;
+            if mark_gone {
+                departure::warn(operator, true, |agent, _| agent == id.value).await;
+            }
             let grace = max_grace_period.map(|grace| grace.0);
             operator.drain_agent(id.clone(), grace, mark_gone).await?;
             if wait {
@@ -108,17 +115,18 @@ async fn run(operator: &Operator, action: Action) -> anyhow::Result<()> {
             }
         }
         Action::Deactivate { agent } => {
-            let id = named(&agents().await?, &agent)?;
+            let id = find(operator, &agent).await?;
             operator.deactivate_agent(id.clone()).await?;
             say(&format!("agent {id} is deactivated"));
         }
         Action::Reactivate { agent } => {
-            let id = named(&agents().await?, &agent)?;
+            let id = find(operator, &agent).await?;
             operator.reactivate_agent(id.clone()).await?;
             say(&format!("agent {id} is reactivated"));
         }
         Action::Gone { agent, yes } => {
-            let id = named(&agents().await?, &agent)?;
+            let id = find(operator, &agent).await?;
+            departure::warn(operator, false, |agent, _| agent == id.value).await;
             let question = format!(
                 "Agent {id} ({agent}): its tasks are terminated immediately, and it can never reregister. This cannot \
                  be undone. Mark it gone?"
@@ -131,6 +139,41 @@ async fn run(operator: &Operator, action: Action) -> anyhow::Result<()> {
         }
     }
     Ok(())
+}
+
+/// Like [`named`], but also finds an agent that is unreachable, or else gone.
+async fn find(operator: &Operator, name: &str) -> anyhow::Result<AgentId> {
+    let agents = operator.get_agents().await?;
+    let id = named(&agents, name)?;
+    let mut listed = agents
+        .agents
+        .iter()
+        .map(|it| &it.agent_info)
+        .chain(&agents.recovered_agents);
+    if listed.any(|it| it.id.as_ref() == Some(&id)) {
+        return Ok(id);
+    }
+    for state in ["unreachable", "gone"] {
+        let filter = [("q", name), ("state", state)];
+        let mut rows: Vec<AgentRow> = match views::list(operator, path::AGENTS, &filter, usize::MAX).await {
+            Ok(list) => list.items,
+            // An id works without them, also with Apache Mesos.
+            Err(error) => {
+                complain(&format!("warning: cannot list the {state} agents: {error:#}"));
+                break;
+            }
+        };
+        rows.retain(|it| it.id == name || it.hostname == name || it.id.ends_with(&format!("-{name}")));
+        match &rows[..] {
+            [] => {}
+            [_, _, ..] if state == "unreachable" => {
+                let ids = Vec::from_iter(rows.iter().map(|it| it.id.as_str())).join(" ");
+                bail!("'{name}' matches several unreachable agents; specify one by its id: {ids}")
+            }
+            [newest, ..] => return Ok(newest.id.as_str().into()),
+        }
+    }
+    Ok(id)
 }
 
 /// The agent of this id or host name. What is no known host is taken as an id: unreachable agents are not listed.

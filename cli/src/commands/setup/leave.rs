@@ -72,6 +72,7 @@ impl Args {
             );
             installed.push(service.role.clone());
         }
+        crate::commands::departure::warn_locally(&machine.service(Role::Agent)?.work_dir());
         let data = if self.delete_data { "deleted" } else { "kept" };
         ensure!(
             self.yes

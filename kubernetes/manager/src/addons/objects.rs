@@ -77,7 +77,7 @@ impl<'a> Object<'a> {
 
     /// Leaves an operator's replacement of the same name, and a namespace, which may contain other objects.
     /// An object has a field manager only if its manifest sets more than its name.
-    pub(super) async fn delete(self) -> Result<()> {
+    pub(crate) async fn delete(self) -> Result<()> {
         let is_own = |it: &&DynamicObject| {
             it.managed_fields()
                 .iter()

@@ -43,6 +43,8 @@ pub(crate) struct Nodes {
     pub(crate) counts: NodeCounts,
     /// The agents that have a Node and are not registered.
     pub(crate) absent: BTreeSet<String>,
+    /// The names of all Nodes, by agent.
+    pub(crate) names: BTreeMap<String, String>,
     /// The Nodes whose role is outdated, and whether each has a member.
     pub(crate) mislabeled: Vec<(String, bool)>,
     /// Without the nodes that no operation waits for.
@@ -178,6 +180,10 @@ pub(crate) async fn observe(
     Ok(Nodes {
         are_listed: true,
         absent: absent.into_keys().collect(),
+        names: nodes
+            .iter()
+            .map(|(id, node)| ((*id).clone(), node.name_any()))
+            .collect(),
         mislabeled: super::member_labels::outdated(&nodes, state),
         counts,
         awaited,

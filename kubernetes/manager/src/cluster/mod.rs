@@ -3,6 +3,7 @@
 mod actions;
 mod clients;
 pub(crate) mod etcd;
+mod lockout;
 mod nodes_framework;
 mod observe;
 mod rotation;
@@ -134,7 +135,12 @@ impl Driver {
         (observed.broken_node, observed.are_objects_rotated) = (findings.nodes.broken, findings.are_objects_rotated);
         observed.awaited_nodes = findings.nodes.awaited;
         self.leadership.remember(record, &observed);
-        let prepared = self.prepare(record, &observed).await?;
+        let mut prepared = self.prepare(record, &observed).await?;
+        if record.verification.is_none() && observed.newest_generation() <= record.generation {
+            let active = fleet.active_nodes();
+            let departed = self.workloads.departed(record, &observed, &active);
+            prepared.update_lockout(&departed, &active, observed.now);
+        }
         if prepared != *record {
             // The observations say which tasks are current for the old record.
             return self
@@ -168,6 +174,10 @@ impl Driver {
         let mut status = status::full(&next, &observed, &plan, shared.backups.of(&record.uid));
         status.details.are_nodes_unknown = !findings.nodes.are_listed;
         status.details.warnings.extend(findings.unserved);
+        status
+            .details
+            .warnings
+            .extend(status::unknown_nodes(&observed, &self.workloads.names));
         if !self.leadership.replace(record, &next, Some(status)).await? {
             return Ok(Duration::ZERO);
         }

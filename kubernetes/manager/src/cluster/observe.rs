@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use anyhow::Result;
+use client::OperatorError;
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 use tokio::time::Instant;
@@ -55,11 +56,24 @@ impl Driver {
         Ok(!self.framework(framework).await?.completed_frameworks.is_empty())
     }
 
+    async fn revoked_agents(&self) -> Result<BTreeSet<String>> {
+        #[derive(Deserialize)]
+        struct Revoked {
+            agent_ids: BTreeSet<String>,
+        }
+        match self.shared.operator.get("/revoked-agents").await {
+            // Masters before 0.7.0.
+            Err(OperatorError::Refused { status: 404, .. }) => Ok(BTreeSet::new()),
+            body => Ok(serde_json::from_slice::<Revoked>(&body?)?.agent_ids),
+        }
+    }
+
     pub(super) async fn observe(&mut self, record: &Record, fleet: &Fleet<'_>) -> Result<Observed> {
-        let agents = fleet.agents();
+        let (mut agents, revoked) = (fleet.agents(), self.revoked_agents().await?);
+        agents.retain(|id, _| !revoked.contains(id));
         let recovering = expected_agents(
             &mut self.recovering,
-            fleet.recovering(),
+            &fleet.recovering() - &revoked,
             !agents.is_empty(),
             Instant::now(),
         );
@@ -68,13 +82,14 @@ impl Driver {
             agents,
             has_namesake: fleet.has_namesake(),
             recovering,
+            revoked,
             ..Observed::default()
         };
         let is_missing = |id: &String| !observed.agents.contains_key(id) && !self.recovering.contains_key(id);
         let gone = self.subscription.inbox.lock().await.gone.clone();
         let of_members = record.state.members.iter().map(|member| &member.agent);
         let missing = of_members
-            .chain(self.workloads.absent.difference(&gone))
+            .chain(self.workloads.names.keys().filter(|id| !gone.contains_key(*id)))
             .filter(|id| is_missing(id));
         let probes = Vec::from_iter(missing.map(|id| (AGENT_PROBE.into(), Some(id.as_str().into()))));
         if !probes.is_empty() {
@@ -92,8 +107,9 @@ impl Driver {
             .ok();
         let mut inbox = self.subscription.inbox.lock().await;
         inbox.expire();
-        inbox.gone.retain(is_missing);
-        observed.gone.clone_from(&inbox.gone);
+        inbox.gone.retain(|id, _| is_missing(id));
+        observed.gone = inbox.gone.keys().cloned().collect();
+        observed.marked_gone = observed.gone.iter().filter(|id| inbox.gone[*id]).cloned().collect();
         observed.failures = inbox
             .failures
             .iter()

@@ -18,7 +18,7 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
 const SYSTEM: &str = "kube-system";
 
 /// `None` if the object does not exist.
-async fn send<T>(request: impl Future<Output = kube::Result<T>>) -> Result<Option<T>> {
+pub(super) async fn send<T>(request: impl Future<Output = kube::Result<T>>) -> Result<Option<T>> {
     match timeout(REQUEST_TIMEOUT, request).await? {
         Err(kube::Error::Api(status)) if status.code == 404 => Ok(None),
         response => response.map(Some).map_err(concise),
@@ -53,11 +53,16 @@ async fn revoke(client: &Client, record: &Record) -> Result<()> {
     // Aggregated API servers trust the authorities in it. The API servers only ever add to it, and create it again.
     let config_maps = Api::<ConfigMap>::namespaced(client.clone(), SYSTEM);
     send(config_maps.delete("extension-apiserver-authentication", &DeleteParams::default())).await?;
+    delete_tokens(client, |token| token.name_any() != token_name(record)).await
+}
+
+/// Those of the manager's bootstrap tokens that are obsolete.
+pub(super) async fn delete_tokens(client: &Client, is_obsolete: impl Fn(&Secret) -> bool) -> Result<()> {
     let secrets = Api::<Secret>::namespaced(client.clone(), SYSTEM);
     let tokens = ListParams::default().fields("type=bootstrap.kubernetes.io/token");
     for token in send(secrets.list(&tokens)).await?.into_iter().flatten() {
         let groups = token.data.as_ref().and_then(|data| data.get("auth-extra-groups"));
-        if groups.is_some_and(|it| it.0 == BOOTSTRAP_GROUP.as_bytes()) && token.name_any() != token_name(record) {
+        if groups.is_some_and(|it| it.0 == BOOTSTRAP_GROUP.as_bytes()) && is_obsolete(&token) {
             send(secrets.delete(&token.name_any(), &DeleteParams::default())).await?;
         }
     }

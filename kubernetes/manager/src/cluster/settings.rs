@@ -376,7 +376,7 @@ impl Builder<'_> {
     }
 
     fn framework(&mut self, config: &Config) -> Result<()> {
-        let (Record { spec, state, .. }, ip) = (self.record, self.member.ip);
+        let (spec, ip) = (&self.record.spec, self.member.ip);
         let dir = self.settings.private_dir.display().to_string();
         self.settings.program.clone_from(&config.executor);
         self.settings.files.clone_from(&config.framework_files);
@@ -394,7 +394,7 @@ impl Builder<'_> {
             .arguments
             .extend(config.framework_flags.iter().map(|flag| flag.replace("{dir}", &dir)));
         self.kubeconfig("system:serviceaccount:kube-system:mesoraft-kubernetes")?;
-        let (id, secret) = self.keys.signer.bootstrap_token(state.issued_at);
+        let (id, secret) = self.record.bootstrap_token();
         let bootstrap = self.kubeconfig_at(NODE_PROXY.to_owned(), &json!({"token": format!("{id}.{secret}")}));
         self.file("bootstrap_kubeconfig", &bootstrap);
         self.flag("name", format!("kubernetes-{}", spec.name));

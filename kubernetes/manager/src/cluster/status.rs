@@ -1,10 +1,13 @@
 //! Turns the observations and the plan into what operators see.
 
+use std::collections::BTreeMap;
+
 use kubernetes_api::{Backups, ComponentStatus, Database, Details, FullStatus, MemberStatus, Phase, Status};
 
 use crate::plan::Plan;
 use crate::plan::observed::Observed;
 use crate::record::Record;
+use crate::record::lockout::NODES_MAX;
 use crate::sizing::Size;
 use crate::state::{Component, Member, Operation, Provenance, Role, Stage};
 
@@ -25,6 +28,9 @@ pub(super) fn full(record: &Record, observed: &Observed, plan: &Plan, backups: O
         describe_resources(&mut details, observed, member);
     }
     details.warnings.extend(volume_warnings(record, observed));
+    details.warnings.extend(lockout_warnings(record, observed));
+    let hosts = record.lockout.member_hosts.iter();
+    details.member_hosts = hosts.map(|(agent, ip)| (agent.clone(), ip.to_string())).collect();
     let warnings = &mut details.warnings;
     for (conflict, _) in crate::overrides::conflicts(&record.spec) {
         warnings.push(format!(
@@ -49,6 +55,42 @@ pub(super) fn full(record: &Record, observed: &Observed, plan: &Plan, backups: O
     }
     details.backups = backups;
     FullStatus::new(status, details)
+}
+
+fn lockout_warnings(record: &Record, observed: &Observed) -> Vec<String> {
+    let (lockout, name) = (&record.lockout, &record.spec.name);
+    let revoked = lockout
+        .member_hosts
+        .iter()
+        .filter(|(id, _)| observed.revoked.contains(id));
+    let mut warnings = Vec::from_iter(revoked.map(|(_, ip)| {
+        format!(
+            "the revoked machine {ip} has run a member, and knows the keys; run `mesoraft kubernetes rotate {name}`"
+        )
+    }));
+    warnings.extend((lockout.nodes.len() >= NODES_MAX).then(|| {
+        format!(
+            "only the last {NODES_MAX} machines that have left are locked out; run `mesoraft kubernetes rotate {name} \
+             --keys=authorities`"
+        )
+    }));
+    warnings
+}
+
+/// Such a node is not removed, because its agent may have joined after the backup from which the masters were restored.
+pub(super) fn unknown_nodes(observed: &Observed, names: &BTreeMap<String, String>) -> Option<String> {
+    let mut unknown = observed
+        .gone
+        .difference(&observed.marked_gone)
+        .filter_map(|id| names.get(id));
+    let first = unknown.next()?;
+    let others = match unknown.count() {
+        0 => String::new(),
+        count => format!(" and of {count} more"),
+    };
+    Some(format!(
+        "the masters do not know the agent of node {first}{others}; if the machine is lost, run `kubectl delete node {first}`"
+    ))
 }
 
 fn volume_warnings(record: &Record, observed: &Observed) -> Vec<String> {

@@ -1,6 +1,6 @@
 //! The framework that runs a cluster's control plane, and what its event stream has said lately.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -53,7 +53,8 @@ pub(super) struct Inbox {
     pub(super) copy: Option<RecordCopy>,
     /// By member.
     pub(super) failures: BTreeMap<(u64, Component), Failure>,
-    pub(super) gone: BTreeSet<String>,
+    /// By agent: whether it was marked gone. Otherwise the masters do not know it.
+    pub(super) gone: BTreeMap<String, bool>,
     /// Why the masters have ended the subscription.
     pub(super) ended: Option<String>,
 }
@@ -71,8 +72,9 @@ impl Inbox {
         let Some((component, member, _)) = parse_id(id) else {
             let agent = status.agent_id.clone().unwrap_or_default().value;
             return match state {
-                TaskState::TaskGoneByOperator | TaskState::TaskUnknown => self.gone.insert(agent),
-                _ => self.gone.remove(&agent),
+                TaskState::TaskGoneByOperator => self.gone.insert(agent, true) != Some(true),
+                TaskState::TaskUnknown => self.gone.insert(agent, false) != Some(false),
+                _ => self.gone.remove(&agent).is_some(),
             };
         };
         if state.is_terminal() && state != TaskState::TaskKilled {

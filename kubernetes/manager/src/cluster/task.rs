@@ -115,6 +115,10 @@ pub(super) fn revision(config: &Config, record: &Record, member: u64, component:
             record.nodes_teardowns
         ]),
     };
+    let own = match (component, record.lockout.token_replaced_at) {
+        (Component::Framework, at @ 1..) => json!([own, at]),
+        _ => own,
+    };
     let mut all = json!([
         own,
         inputs(&record.spec, size, component),

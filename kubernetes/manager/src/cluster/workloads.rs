@@ -8,13 +8,16 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 use base64::prelude::{BASE64_STANDARD, Engine};
+use futures_util::{StreamExt, stream};
 use k8s_openapi::jiff::Timestamp;
+use kube::Client;
 use kubernetes_api::Wait;
 use serde_json::{Value, json};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout};
 
 use super::clients::Clients;
+use super::lockout;
 use crate::addons::{Nodes, Object};
 use crate::pki::ADMINS;
 use crate::plan::observed::{Agent, Observed};
@@ -28,6 +31,8 @@ const INTERVAL_PER_NODE: Duration = Duration::from_millis(30);
 const UNSERVED_INTERVAL: Duration = Duration::from_secs(15);
 const APPLY_TIMEOUT: Duration = Duration::from_secs(60);
 const OBSERVE_TIMEOUT: Duration = Duration::from_secs(15);
+/// Nodes that are removed at a time, and that the status names.
+const REMOVALS_MAX: usize = 8;
 
 pub(super) const BOOTSTRAP_GROUP: &str = "system:bootstrappers:mesoraft";
 
@@ -63,6 +68,8 @@ pub(super) struct Findings {
     pub(super) unserved: Vec<String>,
     unserved_at: Option<Instant>,
     has_addons: bool,
+    /// That of the record whose token and lockout are in force.
+    applied_generation: Option<u64>,
 }
 
 pub(super) struct Workloads {
@@ -73,7 +80,11 @@ pub(super) struct Workloads {
     running: JoinSet<Findings>,
     next_at: Instant,
     /// The agents that had a Node at the last listing, and were not registered.
-    pub(super) absent: BTreeSet<String>,
+    absent: BTreeSet<String>,
+    /// The names of all Nodes at the last listing, by agent.
+    pub(super) names: BTreeMap<String, String>,
+    /// The Nodes that an operator has deleted while their agents were not registered, until they are locked out.
+    deleted: BTreeSet<String>,
 }
 
 impl Workloads {
@@ -95,7 +106,23 @@ impl Workloads {
             running: JoinSet::new(),
             next_at: Instant::now(),
             absent: BTreeSet::new(),
+            names: BTreeMap::new(),
+            deleted: BTreeSet::new(),
         }
+    }
+
+    /// The names of the Nodes whose machines have left. `active` are those of the active agents.
+    pub(super) fn departed(
+        &mut self,
+        record: &Record,
+        observed: &Observed,
+        active: &BTreeSet<String>,
+    ) -> BTreeSet<String> {
+        self.deleted
+            .retain(|name| !record.lockout.nodes.contains_key(name) && !active.contains(name));
+        let agents = observed.marked_gone.union(&observed.revoked);
+        let names = agents.filter_map(|id| self.names.get(id));
+        names.chain(&self.deleted).cloned().collect()
     }
 
     /// Returns the latest findings, and starts to refresh them.
@@ -103,6 +130,12 @@ impl Workloads {
         let mut findings = self.refresh(record, observed)?;
         if findings.nodes.are_listed {
             self.absent.clone_from(&findings.nodes.absent);
+            let listed = BTreeSet::from_iter(findings.nodes.names.values());
+            for (agent, name) in std::mem::replace(&mut self.names, findings.nodes.names.clone()) {
+                if !listed.contains(&name) && !observed.agents.contains_key(&agent) {
+                    self.deleted.insert(name);
+                }
+            }
         } else {
             let registered = observed
                 .agents
@@ -119,6 +152,8 @@ impl Workloads {
         if self.inputs != inputs(record) {
             *self = Workloads {
                 absent: std::mem::take(&mut self.absent),
+                names: std::mem::take(&mut self.names),
+                deleted: std::mem::take(&mut self.deleted),
                 ..Workloads::new(record, self.base_url.clone())
             };
         }
@@ -139,7 +174,8 @@ impl Workloads {
             return Ok(Findings::default());
         };
         let is_current = record.is_committed() && observed.newest_generation() <= record.generation;
-        if is_current && self.running.is_empty() && Instant::now() >= self.next_at {
+        let is_urgent = record.lockout.nodes.values().any(|it| it.is_recent(observed.now));
+        if is_current && self.running.is_empty() && (is_urgent || Instant::now() >= self.next_at) {
             self.next_at =
                 Instant::now() + INTERVAL + INTERVAL_PER_NODE * self.findings.nodes.counts.wanted.try_into()?;
             let mut refresh = Refresh {
@@ -148,7 +184,7 @@ impl Workloads {
                 record: record.clone(),
                 base_url: self.base_url.clone(),
                 agents: observed.agents.clone(),
-                gone: observed.gone.clone(),
+                gone: &observed.gone | &observed.revoked,
                 findings: Findings {
                     nodes: Nodes::default(),
                     unserved: self.findings.unserved.clone(),
@@ -196,17 +232,26 @@ impl Refresh {
             self.findings.is_provisioned = true;
         }
         let mut applied = Ok(());
-        if !self.findings.has_addons {
-            let (release, servers) = (self.record.release(state.node_version)?, api_servers(state));
+        if self.findings.applied_generation != Some(self.record.generation) {
             let apply = async {
-                let own = addons::apply_all(&client, &[token, admins]).await;
-                own.and(addons::apply(&client, spec, release, &self.base_url, &servers, state.node_generation).await)
+                let own = addons::apply_all(&client, &[token]).await;
+                own.and(lockout::apply(&client, &self.record.lockout).await)
             };
             applied = timeout(APPLY_TIMEOUT, apply)
                 .await
-                .context("cannot apply the add-ons")
+                .context("cannot apply the bootstrap token and the lockout")
                 .flatten();
-            self.findings.has_addons = applied.is_ok();
+            self.findings.applied_generation = applied.is_ok().then_some(self.record.generation);
+        }
+        if !self.findings.has_addons {
+            let (release, servers) = (self.record.release(state.node_version)?, api_servers(state));
+            let apply = async {
+                let own = addons::apply_all(&client, &[admins]).await;
+                own.and(addons::apply(&client, spec, release, &self.base_url, &servers, state.node_generation).await)
+            };
+            let outcome = timeout(APPLY_TIMEOUT, apply).await.context("cannot apply the add-ons");
+            self.findings.has_addons = matches!(outcome, Ok(Ok(())));
+            applied = applied.and(outcome.flatten());
         }
         self.findings.nodes = timeout(
             OBSERVE_TIMEOUT,
@@ -214,6 +259,8 @@ impl Refresh {
         )
         .await
         .context("cannot list the nodes")??;
+        let removals = self.remove_nodes(&client).await;
+        self.findings.nodes.waits.extend(removals);
         applied?;
         if let Some(rotation) = state
             .rotation
@@ -236,17 +283,41 @@ impl Refresh {
         )
         .await?
     }
+
+    /// Returns what the removal of the locked out nodes waits for.
+    async fn remove_nodes(&self, client: &Client) -> Vec<Wait> {
+        let agents = BTreeMap::from_iter(self.findings.nodes.names.iter().map(|(agent, name)| (name, agent)));
+        let due = self
+            .record
+            .lockout
+            .nodes
+            .iter()
+            .filter(|(name, departure)| match agents.get(name) {
+                Some(agent) => !self.agents.contains_key(*agent),
+                None => departure.is_recent(crate::now()),
+            });
+        let removals = Vec::from_iter(due.map(|(name, departure)| lockout::remove_node(client, name, departure)));
+        let mut waits: Vec<_> = stream::iter(removals)
+            .buffered(REMOVALS_MAX)
+            .collect::<Vec<_>>()
+            .await
+            .into_iter()
+            .flatten()
+            .collect();
+        waits.truncate(REMOVALS_MAX);
+        waits
+    }
 }
 
 pub(super) fn token_name(record: &Record) -> String {
-    let (id, _) = record.keyring().signer.bootstrap_token(record.state.issued_at);
+    let (id, _) = record.bootstrap_token();
     format!("bootstrap-token-{id}")
 }
 
 /// kube-controller-manager deletes the tokens that have expired.
 fn objects(record: &Record) -> Result<[Value; 3]> {
-    let (id, secret) = record.keyring().signer.bootstrap_token(record.state.issued_at);
-    let token = json!({
+    let (id, secret) = record.bootstrap_token();
+    let mut token = json!({
         "apiVersion": "v1",
         "kind": "Secret",
         "metadata": {"name": token_name(record), "namespace": "kube-system"},
@@ -259,6 +330,9 @@ fn objects(record: &Record) -> Result<[Value; 3]> {
             "auth-extra-groups": BASE64_STANDARD.encode(BOOTSTRAP_GROUP),
         },
     });
+    if let at @ 1.. = record.lockout.token_replaced_at {
+        token["metadata"]["annotations"][lockout::TOKEN_REPLACED_AT] = at.to_string().into();
+    }
     let framework = json!({
         "apiVersion": "v1",
         "kind": "ConfigMap",

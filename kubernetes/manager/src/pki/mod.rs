@@ -90,9 +90,12 @@ impl Secrets {
         (self.key_name.clone(), self.seed.derive("Secrets"))
     }
 
-    /// The id and the secret of the token with which kubelets join.
-    pub(crate) fn bootstrap_token(&self, issued_at: u64) -> (String, String) {
-        let digits = self.seed.derive(&format!("bootstrap token {issued_at}")).hex();
+    pub(crate) fn bootstrap_token(&self, issued_at: u64, replaced_at: u64) -> (String, String) {
+        let purpose = match replaced_at {
+            0 => format!("bootstrap token {issued_at}"),
+            _ => format!("bootstrap token {issued_at} {replaced_at}"),
+        };
+        let digits = self.seed.derive(&purpose).hex();
         (digits[..6].to_owned(), digits[6..22].to_owned())
     }
 }
@@ -116,7 +119,7 @@ impl Identity {
 
 #[derive(Clone, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Authority {
-    name: String,
+    pub(crate) name: String,
     pub(crate) identity: Identity,
 }
 

@@ -154,6 +154,8 @@ impl Planner<'_> {
         let Some(agent) = observed.agents.get(&member.agent) else {
             return match observed.gone.contains(&member.agent) {
                 _ if observed.recovering.contains(&member.agent) => None,
+                // Its etcd would go on receiving Secrets.
+                _ if observed.revoked.contains(&member.agent) => Some(Exit::Broken),
                 true => Some(Exit::Broken),
                 false => Some(Exit::Unreachable),
             };

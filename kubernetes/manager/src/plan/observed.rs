@@ -20,6 +20,10 @@ pub(crate) struct Observed {
     pub(crate) recovering: BTreeSet<String>,
     /// Agents that will never return. All other missing agents are unreachable.
     pub(crate) gone: BTreeSet<String>,
+    /// Those of them that were marked gone. The masters do not know the others, which a restore may be the cause of.
+    pub(crate) marked_gone: BTreeSet<String>,
+    /// Agents whose identities were revoked. They count as neither registered nor recovering.
+    pub(crate) revoked: BTreeSet<String>,
     /// The tasks that have not ended, except on unreachable agents.
     pub(crate) tasks: Vec<Task>,
     /// Why the previous task of a member's component failed.

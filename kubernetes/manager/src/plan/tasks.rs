@@ -110,8 +110,12 @@ impl<'a> Planner<'a> {
     fn keep_running(&mut self, member: &Member, component: Component) -> Option<String> {
         let observed = self.observed;
         let Some(agent) = observed.agents.get(&member.agent) else {
-            let is_gone = observed.gone.contains(&member.agent);
-            return Some(format!("its agent is {}", if is_gone { "gone" } else { "unreachable" }));
+            let state = match observed.gone.contains(&member.agent) {
+                true => "gone",
+                false if observed.revoked.contains(&member.agent) => "revoked",
+                false => "unreachable",
+            };
+            return Some(format!("its agent is {state}"));
         };
         let unavailable = agent
             .availability

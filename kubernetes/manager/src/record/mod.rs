@@ -3,6 +3,7 @@
 
 mod changes;
 mod generations;
+pub(crate) mod lockout;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,6 +13,7 @@ use kubernetes_api::{NodeCounts, Phase, Spec, Status, Version};
 use serde::{Deserialize, Serialize};
 
 pub(crate) use self::generations::Verification;
+use self::lockout::Lockout;
 use crate::component::protocol::{RecordCopy, Snapshot};
 use crate::pki::{Keyring, Secrets};
 use crate::programs::Release;
@@ -65,6 +67,8 @@ pub(crate) struct Record {
     /// Rotated keys that the data on the volume of a former member may need.
     #[serde(default)]
     pub(crate) retired_keys: Vec<(String, Key)>,
+    #[serde(default)]
+    pub(crate) lockout: Lockout,
     /// Grows with each change. It is unrelated to the nodes' generation in `state`.
     #[serde(default)]
     pub(crate) generation: u64,
@@ -115,6 +119,7 @@ impl Record {
             has_former_quota: false,
             quota_share: QuotaShare::Eighth,
             retired_keys: Vec::new(),
+            lockout: Lockout::default(),
             generation: 1,
             committed: 0,
             key_id: String::new(),

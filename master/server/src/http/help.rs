@@ -31,6 +31,7 @@ pub(super) fn describe(route: Route) -> &'static str {
         Route::StateSummary => "Agents and frameworks, with task counts.",
         Route::StateCounts => "The numbers of agents, frameworks and tasks.",
         Route::Slaves => "Agents. Query: slave_id.",
+        Route::RevokedAgents => "The ids of the agents whose identities were revoked.",
         Route::Frameworks => "Frameworks and their tasks. Query: framework_id.",
         Route::Tasks => "Tasks, newest first. Query: framework_id, task_id, offset, limit, order=asc.",
         Route::Roles => "Roles with weights, quotas and allocations.",

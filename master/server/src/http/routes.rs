@@ -34,6 +34,7 @@ pub(super) enum Route {
     StateSummary,
     StateCounts,
     Slaves,
+    RevokedAgents,
     Frameworks,
     Tasks,
     Roles,
@@ -90,6 +91,7 @@ impl Route {
             | Route::StateSummary
             | Route::StateCounts
             | Route::Slaves
+            | Route::RevokedAgents
             | Route::Frameworks
             | Route::Tasks
             | Route::Page
@@ -136,6 +138,7 @@ pub(super) fn routes() -> Routes<Route> {
         ("/master/state-summary", Route::StateSummary),
         ("/master/state-counts", Route::StateCounts),
         ("/master/slaves", Route::Slaves),
+        ("/master/revoked-agents", Route::RevokedAgents),
         ("/master/frameworks", Route::Frameworks),
         ("/master/tasks", Route::Tasks),
         ("/master/roles", Route::Roles),

@@ -7,6 +7,7 @@ mod counts;
 mod frameworks;
 mod list;
 mod resources;
+mod revoked;
 mod roles;
 mod slaves;
 mod state;
@@ -172,6 +173,7 @@ fn write_body(
         Route::StateSummary => out.value(&summary::Summary::new(view, &process.cluster)),
         Route::StateCounts => out.value(&counts::Counts::new(view)),
         Route::Slaves => out.value(&slaves::Slaves { view, parameters }),
+        Route::RevokedAgents => out.value(&revoked::RevokedAgents::new(view)),
         Route::Frameworks => frameworks::Frameworks { view, parameters }.write(out),
         Route::Tasks => tasks::Tasks::new(view, parameters).write(out),
         Route::Roles => out.value(&roles::RolesJson(&Roles::new(view))),
