@@ -6,6 +6,7 @@ mod cold_start;
 mod day_two;
 mod failover;
 mod failures;
+mod installed;
 mod loaded;
 mod local;
 mod machines;

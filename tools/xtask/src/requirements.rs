@@ -59,6 +59,11 @@ const PROGRAMS: &[(&str, Install, Tests)] = &[
         &["kubernetes_clusters::runbook::", "kubernetes_clusters::worst_day::"],
     ),
     (
+        PREVIOUS.variable,
+        || PREVIOUS.binary_with_kubernetes(),
+        &["kubernetes_clusters::installed::soak_"],
+    ),
+    (
         "MESORAFT_NODE_MODULES",
         node::install,
         &["clients::", "kubernetes_clusters::second_year::"],
@@ -126,6 +131,8 @@ const ADDONS: Tests = &[
     "install::soak_",
     "kubernetes_clusters::",
     "!kubernetes_clusters::failover::",
+    "!kubernetes_clusters::installed::",
+    "!kubernetes_clusters::runbook::soak_each_",
     "kubernetes_nodes::workloads::",
 ];
 

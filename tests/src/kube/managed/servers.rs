@@ -19,6 +19,8 @@ use crate::node::Node;
 pub struct Servers {
     /// The working directory of all scripts, which outlasts the servers. Server N logs to `machine-N/log`.
     pub folder: PathBuf,
+    /// The binary of the servers that are added from now on.
+    pub package: PathBuf,
     machines: BTreeMap<usize, Machine>,
     _registry: Node,
     switch: Switch,
@@ -34,6 +36,7 @@ impl Servers {
         Ok(Servers {
             switch: Switch::start(&folder)?,
             _registry: serve_busybox(&folder)?,
+            package: binary()?,
             machines: BTreeMap::new(),
             folder,
         })
@@ -49,7 +52,7 @@ impl Servers {
         ensure!(!self.machines.contains_key(&number), "server {number} exists");
         self.machines.insert(number, self.switch.server(number)?);
         self.power_on(number)?;
-        let (binary, mirror) = (binary()?, mirror()?);
+        let (binary, mirror) = (&self.package, mirror()?);
         let script = format!(
             "install_package {} {}; bridge_pods {number}",
             binary.display(),
