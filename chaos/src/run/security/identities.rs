@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use anyhow::{Result, bail, ensure};
 use client::{Encoding, Operator};
-use enrollment::{Bundle, Call, Claim, Overview, Role};
+use enrollment::{Bundle, Call, Claim, Identity, Overview, Role};
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
@@ -23,6 +23,7 @@ const RETRY_PAUSE: Duration = Duration::from_secs(1);
 /// Labels for machines; nothing connects to them.
 const MASTERS: Ipv4Addr = Ipv4Addr::new(127, 254, 0, 0);
 const VISITORS: Ipv4Addr = Ipv4Addr::new(127, 253, 0, 0);
+const WANDERERS: Ipv4Addr = Ipv4Addr::new(127, 252, 0, 0);
 
 pub(in crate::run) struct Identities<'a> {
     arena: &'a Arena,
@@ -109,37 +110,50 @@ impl<'a> Identities<'a> {
             .map(drop)
     }
 
-    /// A new machine joins, changes its address, leaves, joins again, and is revoked. Its former identities, and that of the
-    /// first machine, must then stay out.
+    /// The masters see its requests come from elsewhere, as behind NAT.
+    async fn join_at(&self, name: &str, address: &str) -> Result<Identity> {
+        let token = ["agent", "--addresses", address];
+        self.join_with(&token, name, &["--ip", address]).await?;
+        ensure!(self.is_accepted(name).await?, "the masters reject {name}");
+        Ok(self.bundle(name)?.identity)
+    }
+
+    /// A new machine joins, leaves, joins again, and is revoked. Its former identities, and that of the first machine, must
+    /// then stay out.
     pub(super) async fn visit(&self, round: u32, faults_end: &CancellationToken) -> Result<(), FaultError> {
         let (name, again) = (&format!("visitor-{round}"), &format!("visitor-{round}-again"));
-        let (first, second) = (&nth(VISITORS, 2 * round), &nth(VISITORS, 2 * round + 1));
-        // The masters see its requests come from elsewhere, as behind NAT.
-        let join = async |name: &str, address: &str| {
-            let token = ["agent", "--addresses", address];
-            self.join_with(&token, name, &["--ip", address]).await?;
-            ensure!(self.is_accepted(name).await?, "the masters reject {name}");
-            Ok(self.bundle(name)?.identity)
-        };
-        let joined = retry("a join", faults_end, || join(name, first)).await?;
-        let moved = retry("a change of address", faults_end, || join(name, second)).await?;
-        if moved.id != joined.id || moved.address != second.parse().ok() {
-            let (id, principal) = (moved.id, moved.principal);
-            let sentence = format!(
-                "identity {} moved to {second}, and became {id} of {principal}",
-                joined.id
-            );
-            return Err(FaultError::Defect(sentence));
-        }
+        let address = &nth(VISITORS, round);
+        retry("a join", faults_end, || self.join_at(name, address)).await?;
         retry("a departure", faults_end, || self.leave(name)).await?;
         self.expect_rejection(name, faults_end).await?;
-        retry("a join after a departure", faults_end, || join(again, second)).await?;
-        let revocation = ["identities", "revoke", second];
+        retry("a join after a departure", faults_end, || self.join_at(again, address)).await?;
+        let revocation = ["identities", "revoke", address];
         retry("a revocation", faults_end, || self.operate(&revocation)).await?;
         for name in [name, again, "visitor-1-again"] {
             self.expect_rejection(name, faults_end).await?;
         }
         Ok(())
+    }
+
+    /// One machine changes its address, at least once and until `faults_end`. Returns how often. Each move waits for a leader
+    /// that lasts 30 s, so the rounds must not wait for it.
+    pub(super) async fn wander(&self, faults_end: &CancellationToken) -> Result<usize, FaultError> {
+        let (first, mut moves) = (&nth(WANDERERS, 1), 0);
+        let joined = retry("a join", faults_end, || self.join_at("wanderer", first)).await?;
+        while moves == 0 || !faults_end.is_cancelled() {
+            moves += 1;
+            let address = &nth(WANDERERS, moves + 1);
+            let moved = retry("a change of address", faults_end, || self.join_at("wanderer", address)).await?;
+            if moved.id != joined.id || moved.address != address.parse().ok() {
+                let (old, new) = (joined.id, moved.id);
+                let sentence = format!(
+                    "identity {old} moved to {address}, and became {new} of {}",
+                    moved.principal
+                );
+                return Err(FaultError::Defect(sentence));
+            }
+        }
+        Ok(moves as usize)
     }
 
     /// The request of `mesoraft leave`, which itself needs an installed service.

@@ -36,11 +36,27 @@ const DAY_SECONDS: f64 = 86_400.0;
 /// More than the clocks of a run differ.
 const TOLERANCE_DAYS: f64 = 30.0;
 
-/// Runs at least one round, and further ones until `faults_end`. Does nothing unless the cluster is secured.
+/// Does nothing unless the cluster is secured.
 pub(in crate::run) async fn run(arena: &Arc<Arena>, faults_end: &CancellationToken) -> Result<(), FaultError> {
     let Some(security) = &arena.cluster.security else {
         return Ok(());
     };
+    let wandering = async {
+        if let Some(identities) = Identities::of(arena) {
+            count(arena, "agent-moved", identities.wander(faults_end).await?);
+        }
+        Ok(())
+    };
+    tokio::try_join!(run_rounds(arena, security, faults_end), wandering).map(drop)
+}
+
+fn count(arena: &Arena, what: &str, count: usize) {
+    let (name, count) = (format!("rotation/{what}"), count as u64);
+    arena.recorder.record(Record::Coverage(Coverage { name, count }));
+}
+
+/// Runs at least one round, and further ones until `faults_end`.
+async fn run_rounds(arena: &Arc<Arena>, security: &Security, faults_end: &CancellationToken) -> Result<(), FaultError> {
     let rotation = Rotation { arena, security };
     let mut current = security.secrets.first.clone();
     let (mut rounds, mut renewals, mut keys, identities) = (0, 0, 0, Identities::of(arena));
@@ -82,17 +98,16 @@ pub(in crate::run) async fn run(arena: &Arc<Arena>, faults_end: &CancellationTok
         }
     }
     let if_issued = |count| identities.as_ref().map_or(0, |_| count);
-    for (what, count) in [
+    for (what, times) in [
         ("certificates", renewals),
         ("credentials", rounds),
         ("secrets-key", keys),
         ("authority", if_issued(renewals)),
         ("joined-and-revoked", if_issued(rounds)),
-        ("moved-left-and-rejoined", if_issued(rounds)),
+        ("left-and-rejoined", if_issued(rounds)),
         ("master-moved", moves),
     ] {
-        let (name, count) = (format!("rotation/{what}"), count as u64);
-        arena.recorder.record(Record::Coverage(Coverage { name, count }));
+        count(arena, what, times);
     }
     Ok(())
 }
