@@ -2,6 +2,7 @@
 //! leading master, and what it says when it is asked for nonsense.
 
 mod existing;
+mod export;
 mod lifecycle;
 mod partial;
 
@@ -14,6 +15,7 @@ use anyhow::{Context, Result, bail, ensure};
 use cluster_tests::cluster::binary;
 use cluster_tests::node::Node;
 use cluster_tests::processes;
+use cluster_tests::releases::previous_binary;
 use cluster_tests::wait::{wait_for, wait_until};
 use nix::sys::signal::Signal;
 use serde_json::Value;
@@ -55,6 +57,14 @@ fn chaos_with(environment: &[(&str, &str)], arguments: &[&str], bound: Duration)
     }
 }
 
+/// Runs a test in a temporary folder. If it fails, the folder stays, with the histories and logs in it.
+fn in_folder<T>(test: impl FnOnce(&Path) -> Result<T>) -> Result<T> {
+    let folder = tempfile::tempdir()?.keep();
+    let value = test(&folder).with_context(|| format!("see {}", folder.display()))?;
+    std::fs::remove_dir_all(&folder)?;
+    Ok(value)
+}
+
 /// Output and complaints.
 fn said(output: &Output) -> String {
     String::from_utf8_lossy(&output.stdout).into_owned() + &String::from_utf8_lossy(&output.stderr)
@@ -92,12 +102,50 @@ fn history(path: &Path) -> Result<Vec<Value>> {
 fn real_masters_lose_nothing_in_a_short_run() -> Result<()> {
     let output = checked_run(30, 2, &["--faults=kill,pause,partition", "--secure"])?;
     ensure!(
-        ["authority ", "credentials ", "joined-and-revoked "]
-            .iter()
-            .all(|it| output.contains(it) && !output.contains(&format!("{it}0"))),
+        [
+            "authority ",
+            "credentials ",
+            "joined-and-revoked ",
+            "left-and-rejoined ",
+            "agent-moved ",
+            "master-moved "
+        ]
+        .iter()
+        .all(|it| output.contains(it) && !output.contains(&format!("{it}0"))),
         "{output}"
     );
     Ok(())
+}
+
+#[test]
+#[ignore = "needs the previous release"]
+fn a_secured_cluster_of_two_releases_repairs_itself() -> Result<()> {
+    let other = format!("--other_binary={}", previous_binary()?.display());
+    in_folder(|folder| {
+        let work = format!("--work_dir={}", folder.display());
+        let load = [
+            "--agents=2",
+            "--workloads=registers,zk-registers",
+            "--logging_level=WARNING",
+        ];
+        let run = [
+            "run",
+            "--seconds=40",
+            "--faults=wipe",
+            "--faults_per_minute=50",
+            "--secure",
+            &other,
+            &work,
+        ];
+        let output = chaos(&[&run[..], &load].concat(), RUN)?;
+        ensure!(output.status.success(), "{}: {}", output.status, said(&output));
+        let records = history(&folder.join("history.jsonl"))?;
+        let is_replaced = records
+            .iter()
+            .any(|it| it["operation"]["change"] == "remove" && it["operation"]["node"].as_u64() <= Some(3));
+        ensure!(!is_replaced, "a master was replaced instead of repaired");
+        Ok(())
+    })
 }
 
 #[test]
@@ -114,8 +162,11 @@ fn soak_real_masters_lose_nothing_while_their_leader_is_killed_ten_times_and_mor
 
 /// Returns what the run has printed.
 fn checked_run(seconds: u64, leader_kills: usize, flags: &[&str]) -> Result<String> {
-    let folder = tempfile::tempdir()?;
-    let (file, work) = (folder.path().join("history.jsonl"), folder.path().join("work"));
+    in_folder(|folder| checked_run_in(folder, seconds, leader_kills, flags))
+}
+
+fn checked_run_in(folder: &Path, seconds: u64, leader_kills: usize, flags: &[&str]) -> Result<String> {
+    let (file, work) = (folder.join("history.jsonl"), folder.join("work"));
     let (file_flag, work_flag) = (
         format!("--history={}", file.display()),
         format!("--work_dir={}", work.display()),
@@ -135,10 +186,7 @@ fn checked_run(seconds: u64, leader_kills: usize, flags: &[&str]) -> Result<Stri
     ];
     let output = chaos(&[&arguments, flags].concat(), RUN)?;
     let said = said(&output);
-    if output.status.code() != Some(0) {
-        let kept = folder.keep();
-        bail!("{}: see {}: {said}", output.status, kept.display());
-    }
+    ensure!(output.status.success(), "{}: {said}", output.status);
     ensure!(said.contains("verdict: everything held"), "{said}");
     // The history says the same to whoever reads it without us.
     let records = history(&file)?;
@@ -168,8 +216,12 @@ fn checked_run(seconds: u64, leader_kills: usize, flags: &[&str]) -> Result<Stri
     );
     // Judged again, from the file alone.
     let path = file.display().to_string();
-    expect(&["check", &path], 0, &["verdict: everything held"])?;
-    let pages = folder.path().join("pages");
+    let idle = "; nothing to check for: nothing-out-of-use-launches";
+    expect(&["check", &path], 0, &["verdict: everything held", idle])?;
+    let exported = [":type :invoke", ":f :cas, :value [\"znode/a\" ["];
+    expect(&["export", &path], 0, &exported)?;
+    expect(&["export", &path, "--register=none"], 2, &["no register 'none'"])?;
+    let pages = folder.join("pages");
     expect(&["report", &path, &format!("--out={}", pages.display())], 0, &[])?;
     let report: Value = serde_json::from_slice(&std::fs::read(pages.join("report.json"))?)?;
     let checks = report["checks"].as_array().context("the report has no checks")?;
@@ -238,21 +290,22 @@ fn a_wrong_history_is_refused_with_exit_code_2() -> Result<()> {
 
 #[test]
 fn a_run_too_short_to_say_anything_is_no_pass_and_no_violation() -> Result<()> {
-    let folder = tempfile::tempdir()?;
-    let work = format!("--work_dir={}", folder.path().display());
-    let arguments = [
-        "run",
-        "--seconds=1",
-        "--faults=kill,pause,partition",
-        "--faults_per_minute=1",
-        "--logging_level=WARNING",
-        &work,
-    ];
-    let words = ["too short: ", "faults not tested: 'kill', '", "verdict: not decided"];
-    expect(&arguments, 3, &words)?;
-    // Whoever judges the history hears the same.
-    let history = folder.path().join("history.jsonl");
-    expect(&["check", &history.display().to_string()], 3, &words)
+    in_folder(|folder| {
+        let work = format!("--work_dir={}", folder.display());
+        let arguments = [
+            "run",
+            "--seconds=1",
+            "--faults=kill,pause,partition",
+            "--faults_per_minute=1",
+            "--logging_level=WARNING",
+            &work,
+        ];
+        let words = ["too short: ", "faults not tested: 'kill', '", "verdict: not decided"];
+        expect(&arguments, 3, &words)?;
+        // Whoever judges the history hears the same.
+        let history = folder.join("history.jsonl");
+        expect(&["check", &history.display().to_string()], 3, &words)
+    })
 }
 
 /// How many processes have the text on their command line, this one aside.
@@ -271,31 +324,32 @@ fn processes_with(text: &str) -> Result<usize> {
 
 #[test]
 fn ctrl_c_ends_every_process_and_is_no_verdict() -> Result<()> {
-    let folder = tempfile::tempdir()?;
-    let work = folder.path().join("work").display().to_string();
-    let arguments = [
-        "chaos",
-        "run",
-        "--seconds=600",
-        "--real_agents=1",
-        "--faults=kill,pause,partition",
-    ];
-    let mut arguments: Vec<String> = arguments.map(str::to_owned).to_vec();
-    arguments.extend([format!("--work_dir={work}"), "--logging_level=WARNING".to_owned()]);
-    let mut run = Node::new("chaos", binary()?, arguments, folder.path().join("log"));
-    run.start()?;
-    let history = Path::new(&work).join("history.jsonl");
-    wait_until("a fault has begun", PROMPT, || {
-        let text = std::fs::read_to_string(&history).unwrap_or_default();
-        Ok(text.contains("\"record\":\"fault\""))
-    })?;
-    processes::signal(run.pid().context("it runs")?, Signal::SIGINT)?;
-    let status = run.wait_for_exit(PROMPT)?;
-    let said = run.log_text();
-    ensure!(status.code() == Some(3), "{status}: {said}");
-    ensure!(said.contains("not valid: interrupted"), "{said}");
-    // Executors look from time to time whether the run that started their agent is still there.
-    wait_until("every process has ended", PROMPT, || Ok(processes_with(&work)? == 0))
+    in_folder(|folder| {
+        let work = folder.join("work").display().to_string();
+        let arguments = [
+            "chaos",
+            "run",
+            "--seconds=600",
+            "--real_agents=1",
+            "--faults=kill,pause,partition",
+        ];
+        let mut arguments: Vec<String> = arguments.map(str::to_owned).to_vec();
+        arguments.extend([format!("--work_dir={work}"), "--logging_level=WARNING".to_owned()]);
+        let mut run = Node::new("chaos", binary()?, arguments, folder.join("log"));
+        run.start()?;
+        let history = Path::new(&work).join("history.jsonl");
+        wait_until("a fault has begun", PROMPT, || {
+            let text = std::fs::read_to_string(&history).unwrap_or_default();
+            Ok(text.contains("\"record\":\"fault\""))
+        })?;
+        processes::signal(run.pid().context("it runs")?, Signal::SIGINT)?;
+        let status = run.wait_for_exit(PROMPT)?;
+        let said = run.log_text();
+        ensure!(status.code() == Some(3), "{status}: {said}");
+        ensure!(said.contains("not valid: interrupted"), "{said}");
+        // Executors look from time to time whether the run that started their agent is still there.
+        wait_until("every process has ended", PROMPT, || Ok(processes_with(&work)? == 0))
+    })
 }
 
 /// The network name spaces of all processes for which `matches`, given their command lines.
@@ -313,58 +367,56 @@ fn name_spaces(matches: impl Fn(&str) -> bool) -> Result<BTreeSet<PathBuf>> {
 #[test]
 #[ignore = "needs root, ip and TUN"]
 fn masters_in_name_spaces_survive_lost_packets_and_leave_nothing_behind() -> Result<()> {
-    let folder = tempfile::tempdir()?;
-    let arguments = |work: &Path| {
-        let arguments = [
-            "run",
-            "--network=namespaces",
-            "--seconds=20",
-            "--agents=4",
-            "--real_agents=1",
-            "--faults=partition,partition-one-way,partition-clients,delay,kill",
-            "--workloads=tasks,registers",
-            "--faults_per_minute=40",
-            "--logging_level=WARNING",
-        ];
-        let work = format!("--work_dir={}", work.display());
-        arguments
-            .map(str::to_owned)
-            .into_iter()
-            .chain([work])
-            .collect::<Vec<_>>()
-    };
-    let work = folder.path().join("whole");
-    let whole = arguments(&work);
-    let output = chaos(&whole.iter().map(String::as_str).collect::<Vec<_>>(), RUN)?;
-    let said = said(&output);
-    if output.status.code() != Some(0) {
-        let kept = folder.keep();
-        bail!("{}: see {}: {said}", output.status, kept.display());
-    }
-    let dropped = history(&work.join("history.jsonl"))?
-        .iter()
-        .find(|record| record["name"] == "network/packets_dropped")
-        .and_then(|record| record["count"].as_u64());
-    ensure!(
-        dropped.is_some_and(|count| count > 0),
-        "{dropped:?} packets were dropped"
-    );
+    in_folder(|folder| {
+        let arguments = |work: &Path| {
+            let arguments = [
+                "run",
+                "--network=namespaces",
+                "--seconds=20",
+                "--agents=4",
+                "--real_agents=1",
+                "--faults=partition,partition-one-way,partition-clients,delay,kill",
+                "--workloads=tasks,registers",
+                "--faults_per_minute=40",
+                "--logging_level=WARNING",
+            ];
+            let work = format!("--work_dir={}", work.display());
+            arguments
+                .map(str::to_owned)
+                .into_iter()
+                .chain([work])
+                .collect::<Vec<_>>()
+        };
+        let work = folder.join("whole");
+        let whole = arguments(&work);
+        let output = chaos(&whole.iter().map(String::as_str).collect::<Vec<_>>(), RUN)?;
+        let said = said(&output);
+        ensure!(output.status.success(), "{}: {said}", output.status);
+        let dropped = history(&work.join("history.jsonl"))?
+            .iter()
+            .find(|record| record["name"] == "network/packets_dropped")
+            .and_then(|record| record["count"].as_u64());
+        ensure!(
+            dropped.is_some_and(|count| count > 0),
+            "{dropped:?} packets were dropped"
+        );
 
-    // A run that is killed cannot clean up: the system does.
-    let work = folder.path().join("killed");
-    let mut words = arguments(&work);
-    words.insert(0, "chaos".to_owned());
-    let mut run = Node::new("chaos", binary()?, words, folder.path().join("log"));
-    run.start()?;
-    let ours = work.display().to_string();
-    let made = wait_for("masters and an agent are in name spaces of their own", PROMPT, || {
-        let made = name_spaces(|line| line.contains(&ours))?;
-        // Besides these there is the one of the run itself.
-        Ok((made.len() >= 5).then_some(made))
-    })?;
-    run.kill9()?;
-    wait_until("nobody is left in them", PROMPT, || {
-        Ok(processes_with(&ours)? == 0 && name_spaces(|_| true)?.is_disjoint(&made))
+        // A run that is killed cannot clean up: the system does.
+        let work = folder.join("killed");
+        let mut words = arguments(&work);
+        words.insert(0, "chaos".to_owned());
+        let mut run = Node::new("chaos", binary()?, words, folder.join("log"));
+        run.start()?;
+        let ours = work.display().to_string();
+        let made = wait_for("masters and an agent are in name spaces of their own", PROMPT, || {
+            let made = name_spaces(|line| line.contains(&ours))?;
+            // Besides these there is the one of the run itself.
+            Ok((made.len() >= 5).then_some(made))
+        })?;
+        run.kill9()?;
+        wait_until("nobody is left in them", PROMPT, || {
+            Ok(processes_with(&ours)? == 0 && name_spaces(|_| true)?.is_disjoint(&made))
+        })
     })
 }
 

@@ -41,7 +41,12 @@ const PROGRAMS: &[(&str, Install, Tests)] = &[
     (
         PREVIOUS.variable,
         || PREVIOUS.binary(),
-        &["upgrade::previous::", "identities::", "procedures::masters::"],
+        &[
+            "upgrade::previous::",
+            "identities::",
+            "procedures::masters::",
+            "cluster::chaos::a_secured_cluster_of_two_",
+        ],
     ),
     (
         RELEASE_0_5.variable,

@@ -1,11 +1,11 @@
 //! `mesoraft chaos run --lifecycle`: real agents and masters work again after routine operations, and the checks notice
 //! when they do not.
 
-use anyhow::{Result, bail, ensure};
+use anyhow::{Result, ensure};
 use cluster_tests::cluster::binary;
 use cluster_tests::containers::Host;
 
-use super::{RUN, chaos_with, expect, has_verdict, processes_with, said};
+use super::{RUN, chaos_with, expect, has_verdict, in_folder, processes_with, said};
 
 const CHECKS: [&str; 5] = [
     "lifecycle-launches-work",
@@ -17,24 +17,24 @@ const CHECKS: [&str; 5] = [
 
 /// Runs it, and passes if it exits with `code` and `judge` accepts its output. `chaos check` must agree.
 fn run(bug: &str, flags: &[&str], code: i32, judge: impl Fn(&str) -> bool) -> Result<()> {
-    let folder = tempfile::tempdir()?;
-    let work = folder.path().display().to_string();
-    let work_flag = format!("--work_dir={work}");
-    let common = [
-        "run",
-        "--lifecycle",
-        "--agents=0",
-        "--workloads=registers",
-        "--logging_level=WARNING",
-        &work_flag,
-    ];
-    let output = chaos_with(&[("MESORAFT_PLANTED_BUG", bug)], &[&common, flags].concat(), RUN)?;
-    let said = said(&output);
-    if output.status.code() != Some(code) || !judge(&said) {
-        bail!("{bug} {}: see {}: {said}", output.status, folder.keep().display());
-    }
-    ensure!(processes_with(&work)? == 0, "the run has left processes behind");
-    expect(&["check", &format!("{work}/history.jsonl")], code, &CHECKS)
+    in_folder(|folder| {
+        let work = folder.display().to_string();
+        let work_flag = format!("--work_dir={work}");
+        let common = [
+            "run",
+            "--lifecycle",
+            "--agents=0",
+            "--workloads=registers",
+            "--logging_level=WARNING",
+            &work_flag,
+        ];
+        let output = chaos_with(&[("MESORAFT_PLANTED_BUG", bug)], &[&common, flags].concat(), RUN)?;
+        let said = said(&output);
+        let is_expected = output.status.code() == Some(code) && judge(&said);
+        ensure!(is_expected, "{bug} {}: {said}", output.status);
+        ensure!(processes_with(&work)? == 0, "the run has left processes behind");
+        expect(&["check", &format!("{work}/history.jsonl")], code, &CHECKS)
+    })
 }
 
 #[test]

@@ -2,22 +2,18 @@
 
 use anyhow::{Result, ensure};
 
-use super::{RUN, chaos_with, expect, said};
+use super::{RUN, chaos_with, expect, in_folder, said};
 
 fn run(bug: Option<&str>, flags: &[&str], code: i32, words: &[&str]) -> Result<()> {
-    let folder = tempfile::tempdir()?;
-    let work = format!("--work_dir={}", folder.path().display());
-    let arguments = [&["run", &work], flags].concat();
-    let output = chaos_with(bug.map(|it| ("MESORAFT_PLANTED_BUG", it)).as_slice(), &arguments, RUN)?;
-    let said = said(&output);
-    let is_expected = output.status.code() == Some(code) && words.iter().all(|it| said.contains(it));
-    ensure!(
-        is_expected,
-        "{}: see {}: {said}",
-        output.status,
-        folder.keep().display()
-    );
-    Ok(())
+    in_folder(|folder| {
+        let work = format!("--work_dir={}", folder.display());
+        let arguments = [&["run", &work], flags].concat();
+        let output = chaos_with(bug.map(|it| ("MESORAFT_PLANTED_BUG", it)).as_slice(), &arguments, RUN)?;
+        let said = said(&output);
+        let is_expected = output.status.code() == Some(code) && words.iter().all(|it| said.contains(it));
+        ensure!(is_expected, "{}: {said}", output.status);
+        Ok(())
+    })
 }
 
 #[test]
