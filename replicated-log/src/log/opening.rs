@@ -173,7 +173,8 @@ fn assess(data: &Directory, node: &NodeRecord, format: ViewFormat, reason: Strin
         log,
         is_empty,
         restored,
-        needs_operator: matches!(quarantine, Some(Quarantine::Conflict(_))),
+        needs_operator: matches!(quarantine, Some(Quarantine::Conflict(_)))
+            && !planted::RepairBug::HistoriesIgnored.is_injected(),
     })
 }
 
