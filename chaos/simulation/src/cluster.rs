@@ -16,7 +16,7 @@ use replicated_log::{MemoryStore, Repair, Status};
 use seams::Seams;
 use tokio::sync::{Notify, watch};
 
-use crate::checks::{Harm, Severity};
+use crate::checks::{Harm, Reached, Rollback, Severity};
 use crate::faults::Image;
 use crate::imported;
 use crate::network::{HostId, Net, WallClock, address_of, seams};
@@ -69,6 +69,7 @@ pub(crate) struct Process {
     pub(crate) is_repairing: Cell<bool>,
     pub(crate) has_flipped_bit: Cell<bool>,
     pub(crate) has_led: Cell<bool>,
+    pub(crate) was_sampled: Cell<bool>,
     pub(crate) is_stopping: Cell<bool>,
     pub(crate) stop: Notify,
     pub(crate) ended: Cell<Option<Ended>>,
@@ -146,7 +147,14 @@ pub(crate) struct Machine {
     pub(crate) harm: Option<Harm>,
     /// Whether it has not run since it lost power.
     pub(crate) may_be_torn: bool,
-    pub(crate) has_failing_disk: bool,
+    /// The number of its disk's operations after which an injected error is spent.
+    pub(crate) disk_fails_until: Option<u64>,
+    pub(crate) reached: Reached,
+    pub(crate) rollback: Option<Rollback>,
+    /// When its last process ended.
+    pub(crate) stopped_at: u64,
+    /// When the operator has started or promoted it as a further voter.
+    pub(crate) wants_vote_since: Option<u64>,
     /// The writes of the ledger whose commit its disk has recorded. Only faults and the operator remove any.
     pub(crate) kept: BTreeSet<u64>,
     pub(crate) images: Vec<Image>,
@@ -180,7 +188,8 @@ impl Machine {
         self.store.wipe();
         self.disks += 1;
         (self.kept, self.images, self.unmounted, self.harm) = Default::default();
-        (self.status, self.outdated_config) = Default::default();
+        (self.status, self.outdated_config, self.reached, self.rollback) = Default::default();
+        self.wants_vote_since = None;
         (self.config.initial_cluster, self.config.initial_state, self.config.join) = Default::default();
     }
 }
@@ -280,7 +289,11 @@ pub(crate) fn machines(plan: &Plan, net: &Net) -> Result<Vec<Machine>> {
             last_exit: String::new(),
             harm: None,
             may_be_torn: false,
-            has_failing_disk: false,
+            disk_fails_until: None,
+            reached: Reached::default(),
+            rollback: None,
+            stopped_at: 0,
+            wants_vote_since: None,
             kept: BTreeSet::new(),
             images: Vec::new(),
             unmounted: None,

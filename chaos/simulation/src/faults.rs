@@ -6,6 +6,7 @@ mod conditions;
 mod damage;
 mod members;
 mod mistakes;
+mod remedies;
 mod replacement;
 mod restore;
 
@@ -20,6 +21,7 @@ use self::members::Removal;
 pub(crate) use self::mistakes::Image;
 use self::replacement::Replacement;
 pub(crate) use self::restore::Backups;
+use self::restore::Restore;
 use crate::mechanisms::Mechanism;
 use crate::network::HostId;
 use crate::plan::{Fault, Plan, Span};
@@ -50,7 +52,9 @@ enum Undo {
     FastDisks(u64),
     Scrub(HostId),
     Control(Control),
-    Restore,
+    /// Whether it will be interrupted.
+    Restore(bool),
+    ReturnOldMasters,
     Mount(HostId),
     StopForgotten(HostId),
     Flags(HostId),
@@ -95,8 +99,12 @@ pub(crate) struct Faults {
     removals: Vec<Removal>,
     replacement: Replacement,
     commands: Commands,
+    pub(crate) restore: Restore,
+    /// When half of the voters first did not serve because of damage.
+    pub(crate) majority_damaged_at: Option<u64>,
     /// When the operator first changed who is a member.
     pub(crate) members_changed_at: Option<u64>,
+    has_flipped_bit: bool,
     next_node: u64,
     next_number: u64,
 }
@@ -163,6 +171,8 @@ impl Run {
         self.bursts(now);
         self.complete_removals()?;
         self.complete_scrubs()?;
+        self.complete_transfers()?;
+        self.disturb_restore()?;
         // Until its masters take part again, the liveness check must not count on them.
         while let Some(place) = self
             .faults
@@ -216,6 +226,42 @@ impl Run {
             entropy: 0,
         };
         self.inject(&fault, Some(members[member % members.len()]))
+    }
+
+    /// Kills a follower for so many milliseconds before `fault` begins, in some runs whose faults include kills.
+    fn kill_follower_before(&mut self, fault: &Fault, lasts: u64) -> Result<()> {
+        let (kind, mut random) = (
+            AnyFault::Basic(FaultKind::Kill),
+            Random::of(fault.entropy, "dead-voter"),
+        );
+        let mut followers = self.intended_voters();
+        followers.retain(|host| !self.machines[*host].leads());
+        let are_all_up = self.running().len() == self.members().len();
+        if self.plan.has_fault(kind) && followers.len() > 1 && are_all_up && random.percent(50) {
+            self.faults.next_number += 1;
+            let kill = Fault {
+                number: self.faults.next_number,
+                kind,
+                lasts: lasts.max(fault.lasts),
+                ..fault.clone()
+            };
+            self.inject(&kill, Some(*random.one_of(&followers)))?;
+        }
+        Ok(())
+    }
+
+    /// Tells the liveness check of a voter that comes or goes as a part of another fault.
+    fn record_member_change(&mut self, kind: FaultKind, host: HostId) {
+        self.faults.next_number += 1;
+        let change = Active {
+            number: self.faults.next_number,
+            kind: AnyFault::Basic(kind),
+            targets: vec![host],
+            until: now_micros(),
+            undo: Vec::new(),
+        };
+        self.record_fault(&change, String::new(), false);
+        self.faults.recovering.push(change);
     }
 
     /// The leader in two of five cases, and otherwise any member, preferably one that runs.
@@ -303,19 +349,13 @@ impl Run {
         Ok(())
     }
 
-    /// Ends all faults, and does what the manual asks of the operator then.
+    /// Ends all faults, and starts every member with unchanged flags.
     pub(crate) fn heal(&mut self) -> Result<()> {
         self.faults.began = None;
         self.end_faults(u64::MAX)?;
         // One pass completes an upgrade.
         self.rolling_restart.truncate(self.members().len());
-        self.scrub_disputed_memory()?;
-        for host in self.members() {
-            self.update_join_flag(host);
-            self.lift_repair_limit(host);
-            self.start(host)?;
-        }
-        Ok(())
+        self.members().into_iter().try_for_each(|host| self.start(host))
     }
 
     fn undo(&mut self, undo: Undo) -> Result<()> {
@@ -340,7 +380,12 @@ impl Run {
             Undo::FastDisks(number) => self.speed_up_disks(number),
             Undo::Scrub(host) => self.scrub(host)?,
             Undo::Control(control) => self.control(control)?,
-            Undo::Restore => return self.restore(None).map(drop),
+            Undo::Restore(is_interrupted) => {
+                if self.restore(None)? && is_interrupted {
+                    self.faults.restore.plan_interruption();
+                }
+            }
+            Undo::ReturnOldMasters => self.faults.restore.plan_return(),
             Undo::Mount(host) => self.mount(host)?,
             Undo::StopForgotten(host) => self.stop_forgotten(host)?,
             Undo::Flags(host) => self.correct_flags(host)?,

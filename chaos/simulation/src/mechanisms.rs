@@ -6,6 +6,7 @@ use chaos::fault::{AnyFault, FaultKind};
 use serde::{Deserialize, Serialize};
 
 use crate::coverage::Counters;
+use crate::guarantees::SEEDS;
 use crate::plan::Plan;
 use crate::time::{SECOND, now_micros};
 
@@ -144,7 +145,10 @@ impl Meetings {
 
 /// Prints the counters, a table of the pairs, and the pairs that never met.
 pub(crate) fn print_coverage(coverage: &BTreeMap<String, u64>) {
-    for (name, count) in coverage.iter().filter(|(name, _)| !name.starts_with(MET)) {
+    for (name, count) in coverage
+        .iter()
+        .filter(|(name, _)| !name.starts_with(MET) && !name.starts_with(SEEDS))
+    {
         println!("{count:>12} {name}");
     }
     let seeds = |pair| coverage.get(&counter(pair)).copied().unwrap_or(0);

@@ -7,6 +7,12 @@ use std::collections::BTreeMap;
 use chaos::history::ReplicaSample;
 use serde::{Deserialize, Serialize};
 
+use crate::excuses::Excuses;
+
+pub(crate) const SAME_STATE: &str = "same-state-at-same-index";
+pub(crate) const ONE_LEADER: &str = "one-leader-per-term";
+pub(crate) const NEVER_GOES_BACK: &str = "never-goes-back";
+
 /// A broken rule.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Violation {
@@ -17,17 +23,16 @@ pub(crate) struct Violation {
 }
 
 /// What replicas have said so far.
-#[derive(Debug, Default)]
+#[derive(Default)]
 pub(crate) struct Oracle {
     last: BTreeMap<(u64, u64), ReplicaSample>,
     /// Hash by index.
     hashes: BTreeMap<u64, (String, u64)>,
     /// Who led, by term.
     leaders: BTreeMap<u64, u64>,
-    /// Why this run may lose or contradict acknowledged writes: a fault that the manual lists as undetectable.
-    pub(crate) excuse: Option<&'static str>,
-    /// Whether a majority has lost data, so that the cluster may stop for good.
-    pub(crate) may_stop: bool,
+    pub(crate) excuses: Excuses,
+    /// The only rules that count; all if empty.
+    only: Vec<String>,
     /// The first broken rules.
     pub(crate) violations: Vec<Violation>,
 }
@@ -36,9 +41,16 @@ pub(crate) struct Oracle {
 const VIOLATIONS_MAX: usize = 10;
 
 impl Oracle {
+    pub(crate) fn new(only: Vec<String>) -> Oracle {
+        Oracle {
+            only,
+            ..Oracle::default()
+        }
+    }
+
     /// A rule is broken.
     pub(crate) fn violated(&mut self, rule: &str, what: String) {
-        if self.violations.len() < VIOLATIONS_MAX {
+        if self.violations.len() < VIOLATIONS_MAX && (self.only.is_empty() || self.only.iter().any(|it| it == rule)) {
             tracing::error!(rule, "{what}");
             self.violations.push(Violation {
                 rule: rule.to_owned(),
@@ -47,18 +59,15 @@ impl Oracle {
         }
     }
 
-    /// A rule is broken that holds only while members do not forget unnoticed.
+    /// A rule about the whole cluster is broken now.
     pub(crate) fn violated_unless_excused(&mut self, rule: &str, what: String) {
-        if self.excuse.is_none() {
+        if !self.excuses.suspends(rule, None) {
             self.violated(rule, what);
         }
     }
 
-    pub(crate) fn excuse(&mut self, reason: &'static str) {
-        if self.excuse.is_none() {
-            tracing::warn!(reason, "writes may be lost from now on");
-            (self.excuse, self.may_stop) = (Some(reason), true);
-        }
+    pub(crate) fn has_led(&self, node: u64, term: u64) -> bool {
+        self.leaders.get(&term) == Some(&node)
     }
 
     /// Looks at what a replica said; `true` if it is news.
@@ -79,7 +88,7 @@ impl Oracle {
         true
     }
 
-    /// A restore has begun a new log, with terms and indexes of its own.
+    /// A restore or a rollback has begun another log, with terms and indexes of its own.
     pub(crate) fn forget_cluster(&mut self) {
         self.hashes.clear();
         self.leaders.clear();
@@ -105,7 +114,7 @@ impl Oracle {
                     "node {}: {what} went from {before:?} to {after:?} at {} us",
                     sample.node, sample.at
                 );
-                self.violated_unless_excused("never-goes-back", text);
+                self.violated_unless_excused(NEVER_GOES_BACK, text);
             }
         }
     }
@@ -123,7 +132,7 @@ impl Oracle {
                     "at index {index} node {node} has the state {known}, node {} has {hash}",
                     sample.node
                 );
-                self.violated_unless_excused("same-state", text);
+                self.violated_unless_excused(SAME_STATE, text);
             }
             Some(_) => {}
         }
@@ -133,7 +142,7 @@ impl Oracle {
         let first = *self.leaders.entry(sample.term).or_insert(sample.node);
         if first != sample.node {
             let text = format!("nodes {first} and {} both lead in term {}", sample.node, sample.term);
-            self.violated_unless_excused("one-leader-per-term", text);
+            self.violated_unless_excused(ONE_LEADER, text);
         }
     }
 }

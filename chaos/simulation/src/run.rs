@@ -16,10 +16,12 @@ use chaos::history::{FORMAT, History, Record, Recorder};
 use seams::Seams;
 use serde::{Deserialize, Serialize};
 
+pub(crate) use self::phases::RECOVERY_MAX;
 use crate::checks::Checks;
 use crate::cluster::{self, Machine, http_address};
 use crate::coverage::Counters;
 use crate::faults::{Backups, Faults};
+use crate::guarantees::EXCUSED;
 use crate::lifecycle::{AgentMachine, Agents};
 use crate::load::Load;
 use crate::mechanisms::Meetings;
@@ -32,7 +34,7 @@ use crate::time::{MILLISECOND, now_micros};
 use crate::trace::Trace;
 
 /// Between two steps, replicas are sampled and faults begin or end.
-const STEP: u64 = 5 * MILLISECOND;
+pub(crate) const STEP: u64 = 5 * MILLISECOND;
 /// How often the checks run that need no such precision.
 const CHECK_INTERVAL: u64 = 100 * MILLISECOND;
 /// How long a process other than a master may sleep; see [`Scheduler::start`].
@@ -51,6 +53,8 @@ pub(crate) struct Request {
     pub(crate) kinds: Vec<AnyFault>,
     /// Numbers of the only faults to inject.
     pub(crate) only: Option<Vec<u64>>,
+    /// The only checks whose violations count; all if empty.
+    pub(crate) checks: Vec<String>,
     /// Where the history is written.
     pub(crate) history: Option<PathBuf>,
     /// Where the trace is written.
@@ -84,6 +88,19 @@ impl Report {
         let undecided = |(name, count): (&String, &u64)| name.starts_with(UNDECIDED) && *count > 0;
         self.coverage.iter().any(undecided)
     }
+
+    /// The excuses that were used, each with the checks that it has suspended.
+    pub(crate) fn excuses(&self) -> BTreeMap<&str, Vec<&str>> {
+        let mut excuses = BTreeMap::<_, Vec<_>>::new();
+        for (excuse, check) in self
+            .coverage
+            .keys()
+            .filter_map(|it| it.strip_prefix(EXCUSED)?.split_once('/'))
+        {
+            excuses.entry(excuse).or_default().push(check);
+        }
+        excuses
+    }
 }
 
 /// A run under way.
@@ -110,7 +127,7 @@ pub(crate) struct Run {
 }
 
 impl Run {
-    fn new(plan: Plan, recorder: Recorder, trace: Trace) -> Result<Run> {
+    fn new(plan: Plan, oracle: Oracle, recorder: Recorder, trace: Trace) -> Result<Run> {
         let (hosts, counters) = (plan.hosts(), Counters::default());
         let random = |purpose: &str| Random::of(plan.seed, purpose);
         let net = Net::new(
@@ -152,7 +169,7 @@ impl Run {
             faults: Faults::new(&plan),
             rolling_restart: VecDeque::new(),
             meetings: Meetings::default(),
-            oracle: Oracle::default(),
+            oracle,
             plan,
             hosts,
             scheduler,
@@ -181,6 +198,7 @@ impl Run {
             self.sample(host);
             self.supervise(host)?;
         }
+        self.follow_clusters();
         self.advance_faults()?;
         self.operate()?;
         if now_micros().is_multiple_of(CHECK_INTERVAL) {
@@ -250,7 +268,7 @@ pub(crate) fn run(request: &Request) -> Result<(Report, History)> {
         faults: kinds.iter().map(|kind| kind.name().to_owned()).collect(),
         pace: PACE,
     }));
-    let mut run = Run::new(plan, recorder, trace)?;
+    let mut run = Run::new(plan, Oracle::new(request.checks.clone()), recorder, trace)?;
     run.phases()?;
     run.report()
 }

@@ -10,13 +10,13 @@ use crate::shell;
 
 /// As fast as a release, with every assertion. Tests use the `dev` profile, because for them compiling takes longer than running.
 const PROFILE: &str = "simulation";
-/// Always the same seeds, so that a failure is one of the change; fewer on a slow machine.
-const SEEDS: &[&str] = &["--seed=1", "--seeds=60", "--minutes=3"];
+/// Always the same seeds, so that a failure is one of the change; fewer on a slow machine, and more if a guarantee needs them.
+const SEEDS: &[&str] = &["--seed=1", "--seeds=60", "--minutes=3", "--exercise-all"];
 /// Seeds that have found faults of the product. A change of the plans gives them other meanings.
 const REGRESSIONS: &[u64] = &[
     693, 1319, 2588, 3870, 5556, 7835, 10531, 15518, 15546, 23081, 37867, 40632,
 ];
-/// Planted bugs that few seeds find, and how many seeds they get.
+/// Planted bugs that few seeds find, and how many seeds they get. The simulator knows the faults for those of a guarantee.
 const CHEAP_BUGS: &[&str] = &[
     "purge-too-much",
     "snapshot-claims-less",
@@ -45,13 +45,22 @@ const CHEAP_BUGS: &[&str] = &[
     "partial-leader-stays",
     "partial-blind-status",
     "partial-hasty-handover",
+    "partial-outage-ignored",
+    "acknowledge-before-sync",
+    "stale-read",
+    "repair-older-image-trusted",
+    "repair-histories-ignored",
+    "restore-served-in-part",
+    "restore-yields",
+    "status-ignores-split",
+    "ids-repeat",
+    "promote-beside-dead-voter",
+    "transfer-to-dead-voter",
 ];
 const CHEAP_SEEDS: &[&str] = &["--seeds-max=200"];
 /// Planted bugs that few seeds of certain faults find. A first seed only shortens the search.
 const BUGS_OF_FAULTS: &[(&str, &str)] = &[
-    ("acknowledge-before-sync", "--faults=disk-lost"),
     ("apply-twice", "--faults=kill,snapshot --seed=79"),
-    ("stale-read", "--faults=pause,partition"),
     ("forget-vote", "--faults=disk-lost,kill,transfer,stop"),
     ("cut-damaged-log", "--faults=corrupt,kill,snapshot"),
     ("unfenced-operation", "--faults=transfer --seed=109"),
@@ -59,12 +68,11 @@ const BUGS_OF_FAULTS: &[(&str, &str)] = &[
     ("wiped-votes", "--faults=wipe,reset"),
     ("truncate-too-much", "--faults=partition,kill"),
     ("skip-term-check", "--faults=pause,partition,transfer"),
-    ("fixed-timers", "--faults=delay,disk-slow --seed=191"),
+    ("fixed-timers", "--seed=191"),
     ("repair-recovering-votes", "--faults=wipe,partition,kill"),
     ("repair-no-fence", "--faults=unmounted-volume,partition"),
     ("repair-fills-by-index", "--faults=damaged-entries,partition --seed=194"),
     ("repair-needs-leader", "--faults=damaged-entries,snapshot,reset"),
-    ("repair-older-image-trusted", "--faults=unmounted-volume,old-image"),
     (
         "repair-hashes-ignored",
         "--faults=flipped-memory,reset,transfer,clock-skew,clock-jump",

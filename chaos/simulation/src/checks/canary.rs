@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use std::rc::Rc;
 
 use anyhow::Result;
-use chaos::fault::{AnyFault, FaultKind};
+use chaos::fault::AnyFault;
 use chaos::lifecycle::{Fleet, Script};
 use chaos::partial::Kind;
 use chaos::workload::OPERATED_HOSTS;
@@ -195,11 +195,8 @@ impl Run {
         let applies = self.faults.changed_at < deadline
             && self.faults.partial_ended_at.is_none_or(|at| at + HOLD_OFF < deadline)
             && (known.is_empty() || !known.iter().all(is_blocked))
-            && self.has_one_history()
             && !self.faults.active.is_empty()
             && self.faults.active.iter().all(|fault| is_filter(fault.kind))
-            // The operator's choice stands against the autopilot.
-            && !self.plan.has_fault(AnyFault::Basic(FaultKind::Transfer))
             && self.members().into_iter().all(|host| self.is_settled(host));
         if applies && let Some(host) = self.members().into_iter().find(|host| self.could_lead(*host)) {
             let is_late = canary.0.borrow().last_start < deadline;
@@ -215,12 +212,15 @@ impl Run {
     }
 
     pub(super) fn check_canary_tasks(&mut self, has_recovered: bool) -> Result<()> {
-        let Some(Canary(seen)) = self.checks.canary.clone().filter(|_| self.oracle.excuse.is_none()) else {
+        let Some(Canary(seen)) = self.checks.canary.clone() else {
             return Ok(());
         };
         let began = now_micros();
         let has_news = |_: &Run| seen.borrow().last_start > began || seen.borrow().ended.is_some();
-        if has_recovered && !self.run_until(RECOVERY_MAX, has_news)? {
+        if has_recovered
+            && !self.oracle.excuses.suspends(LAUNCHES_CONTINUE, None)
+            && !self.run_until(RECOVERY_MAX, has_news)?
+        {
             self.verdict(LAUNCHES_CONTINUE, Some("no task starts after the faults".to_owned()));
         }
         let killed = self.agents.machines.iter().find(|agent| !has_service(agent));
@@ -230,7 +230,7 @@ impl Run {
             .ended
             .as_ref()
             .map(|reason| format!("the framework has ended: {reason}"));
-        self.verdict(TASKS_SURVIVE, killed.or(removed));
+        self.verdict_if(self.recorder.progress().faults > 0, TASKS_SURVIVE, killed.or(removed));
         Ok(())
     }
 }

@@ -1,6 +1,7 @@
 //! What faults have taken from each master, and what the cluster therefore still owes.
 
-use super::DAMAGE_REPAIRED;
+use super::{DAMAGE_REPAIRED, MASTER_LIVES};
+use crate::excuses::DAMAGED_MAJORITY;
 use crate::network::HostId;
 use crate::run::Run;
 use crate::time::{SECOND, now_micros};
@@ -63,56 +64,35 @@ impl Run {
             has_damaged_db: former.as_ref().is_some_and(|former| former.has_damaged_db),
             needs_witnesses: former.is_some_and(|former| former.needs_witnesses),
         };
-        (machine.harm, machine.well_since) = (Some(harm.clone()), None);
-        self.weigh_harm();
-        self.machines[host].harm.insert(harm)
+        machine.well_since = None;
+        machine.harm.insert(harm)
     }
 
-    /// Notes if the voters that still have their data are no majority, in the view of any member.
+    /// Finds out whether the voters that serve with their data are no majority, in the view of any member.
     pub(super) fn weigh_harm(&mut self) {
-        let Some(worst) = self
-            .machines
-            .iter()
-            .filter_map(|it| it.severity())
-            .max()
-            .filter(|it| *it > Severity::Gap)
-        else {
-            return;
-        };
         let is_intact = |node: &&u64| {
             self.host_of(**node).is_some_and(|host| {
                 let machine = &self.machines[host];
+                // The damage may be to a file that it can do without.
+                let serves = machine.master().is_some() && self.checks.identity.is_current(machine);
                 let awaits_bootstrap = machine.status.running && machine.status.last_log.is_none();
-                machine.severity() < Some(Severity::Gap) && !awaits_bootstrap
+                (serves || machine.severity() < Some(Severity::Gap)) && !awaits_bootstrap
             })
         };
-        let views = Vec::from_iter(
-            self.machines
-                .iter()
-                .filter(|it| it.is_member && !it.status.voters.is_empty())
-                .map(|it| &it.status),
-        );
-        if views.is_empty()
-            || views
-                .iter()
-                .any(|view| 2 * view.voters.keys().filter(is_intact).count() <= view.voters.len())
-        {
-            self.oracle.may_stop = true;
-            if worst == Severity::Rollback {
-                self.oracle.excuse("images-on-a-majority");
-            }
+        let members = self.machines.iter().filter(|it| it.is_member);
+        let views = Vec::from_iter(members.map(|it| &it.status.voters).filter(|it| !it.is_empty()));
+        let is_damaged = self.machines.iter().any(|it| it.severity() > Some(Severity::Gap))
+            && (views.is_empty()
+                || views
+                    .iter()
+                    .any(|it| 2 * it.keys().filter(is_intact).count() <= it.len()));
+        self.oracle.excuses.set(DAMAGED_MAJORITY, None, is_damaged);
+        if is_damaged {
+            self.faults.majority_damaged_at.get_or_insert(now_micros());
         }
-    }
-
-    /// The process of a master has ended, and with it what it knew of the others.
-    pub(crate) fn lose_witness(&mut self, host: HostId) {
-        let mut others = self.machines.iter().enumerate().filter(|(other, _)| *other != host);
-        if others.any(|(_, it)| {
-            it.harm
-                .as_ref()
-                .is_some_and(|harm| harm.needs_witnesses && !harm.was_repaired)
-        }) {
-            self.oracle.excuse("image-without-witness");
+        for machine in &mut self.machines {
+            let (has_survived, done) = (machine.well_since.is_some(), machine.store.operations());
+            machine.disk_fails_until.take_if(|until| has_survived && *until < done);
         }
     }
 
@@ -126,14 +106,14 @@ impl Run {
             self.harm(host, Severity::Lost);
         }
         let machine = &self.machines[host];
-        let is_beside_old_cluster = self.checks.identity.was_restored() && machine.status.applied.is_none();
-        self.oracle.excuse.is_some()
-            || machine.harm.is_some()
-            || machine.has_failing_disk
+        let is_beside_old_cluster = machine.status.applied.is_none() && self.checks.identity.was_restored();
+        machine.harm.is_some()
+            || machine.disk_fails_until.is_some()
             || machine.outdated_config.is_some()
             || machine.is_forgotten
             || self.is_leaving(host)
             || is_beside_old_cluster
+            || self.oracle.excuses.suspends(MASTER_LIVES, Some(host))
     }
 
     pub(crate) fn saw_repair(&mut self, host: HostId, progress: String) {
@@ -180,9 +160,11 @@ impl Run {
         };
         machine.incarnation += u64::from(harm.is_empty && harm.was_repaired);
         self.counters.add("master/repaired", harm.was_repaired.into());
-        if harm.needs_repair && self.oracle.excuse.is_none() {
+        if harm.needs_repair {
             let what = format!("node {} takes part without a repair after {harm:?}", machine.node());
             self.verdict(DAMAGE_REPAIRED, (!harm.was_repaired).then_some(what));
+        } else if harm.was_repaired {
+            self.verdict(DAMAGE_REPAIRED, None);
         }
     }
 }

@@ -2,13 +2,12 @@
 
 use std::collections::BTreeSet;
 
-use chaos::fault::{AnyFault, FaultKind};
-
 use super::ONE_CLUSTER;
 use crate::cluster::Machine;
+use crate::excuses::{DRAWN_BACK, LONE_IMAGE, REPLACED_CLUSTER, SECOND_BOOTSTRAP, SECOND_CLUSTER};
 use crate::network::HostId;
-use crate::run::Run;
-use crate::time::SECOND;
+use crate::run::{Run, STEP};
+use crate::time::{SECOND, now_micros};
 
 /// After a fault of the links, attempts to connect may hang for so long.
 const CONNECT_TIME: u64 = 4 * SECOND;
@@ -46,6 +45,17 @@ impl Identity {
         machine.status.cluster_id.is_some() && self.retired.contains(&machine.status.cluster_id)
     }
 
+    /// Whether it belongs to a cluster that has bootstrapped beside the current one.
+    fn is_foreign(&self, machine: &Machine) -> bool {
+        machine.status.cluster_id.is_some() && !self.is_current(machine) && !self.is_retired(machine)
+    }
+
+    /// Whether its directory says that it belongs to the current cluster, and that this is a restore.
+    pub(super) fn has_marker(&self, machine: &Machine) -> bool {
+        let name = self.cluster.as_ref().map(|id| format!("restored.{id}"));
+        name.is_some_and(|name| machine.store.files().contains(&name.into()))
+    }
+
     pub(crate) fn is_current(&self, machine: &Machine) -> bool {
         self.cluster.is_some() && machine.status.cluster_id == self.cluster
     }
@@ -65,9 +75,6 @@ impl Run {
         let (machine, identity) = (&self.machines[host], &mut self.checks.identity);
         let id = &machine.status.cluster_id;
         if id.is_none() || identity.retired.contains(id) {
-            // A replayed request can give an empty master the id of a retired cluster. It says so, and waits.
-            let is_misled = id.is_some() && machine.is_member && machine.status.last_log.is_none();
-            self.oracle.may_stop |= is_misled && self.plan.has_fault(AnyFault::Basic(FaultKind::Duplicate));
             return false;
         }
         if identity.cluster.is_none() && machine.outdated_config.is_none() && machine.is_member {
@@ -89,7 +96,8 @@ impl Run {
             let was_reachable =
                 self.faults.links_clear_since == 0 || self.faults.links_clear_since + CONNECT_TIME < process.started_at;
             // A second cluster that already exists ends only when the first has a leader.
-            let is_new = is_alone || self.oracle.excuse.is_none();
+            let excuses = &self.oracle.excuses;
+            let is_new = is_alone || !(excuses.has_begun(SECOND_CLUSTER) || excuses.has_forked());
             let caller = self
                 .machines
                 .iter()
@@ -103,12 +111,34 @@ impl Run {
                 )
             });
             self.verdict(ONE_CLUSTER, what);
-            self.oracle.excuse("second-cluster");
-        } else if !is_current && machine.status.voters.len() != 1 {
-            // It is judged when it leads, but another fault may come first.
-            self.oracle.may_stop = true;
+            if is_current {
+                self.fork(LONE_IMAGE);
+            }
         }
         is_current
+    }
+
+    /// Begins and ends the excuses for masters of other clusters.
+    pub(super) fn follow_strangers(&mut self) {
+        let (identity, excuses, now) = (&self.checks.identity, &mut self.oracle.excuses, now_micros());
+        let (mut foreign_leads, mut retired_leads) = (false, false);
+        for (host, machine) in self.machines.iter().enumerate() {
+            let (is_foreign, is_retired) = (identity.is_foreign(machine), identity.is_retired(machine));
+            excuses.set(SECOND_BOOTSTRAP, Some(host), machine.is_member && is_foreign);
+            excuses.set(DRAWN_BACK, Some(host), machine.is_member && is_retired);
+            foreign_leads |= is_foreign && machine.leads();
+            retired_leads |= is_retired && machine.leads();
+        }
+        for (excuse, leads) in [(SECOND_CLUSTER, foreign_leads), (REPLACED_CLUSTER, retired_leads)] {
+            if leads && !excuses.is_in_force(excuse) {
+                excuses.roll_back(excuse, now - STEP, now - STEP);
+                self.checks.ledger.forget_in_flight();
+            }
+            excuses.set(excuse, None, leads);
+        }
+        if foreign_leads || retired_leads {
+            self.backups.discard_in_flight();
+        }
     }
 
     fn has_quorum_in_its_cluster(&self, leader: &Machine) -> bool {

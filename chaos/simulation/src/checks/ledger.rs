@@ -1,11 +1,12 @@
 //! Writes that are never overwritten, so that the loss of any one shows. Each is the weight of a role of its own.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
 use anyhow::Result;
 use libprocess::{HttpClient, Request};
+use replicated_log::Status;
 use seams::Seams;
 use serde_json::json;
 use tokio::time::timeout;
@@ -24,7 +25,7 @@ const DIGITS: usize = 5;
 pub(crate) const CONSTANT_ROLE: &str = "constant";
 const WEIGHT: f64 = 2.0;
 /// Padding of a write, with how many of a thousand have it: too large for the journal, and large enough to be packed.
-const PADDINGS: [(usize, u64); 2] = [(140_000, 2), (4_000, 50)];
+const PADDINGS: [(usize, u64); 2] = [(300_000, 2), (4_000, 50)];
 
 /// The number of the write whose role begins these bytes.
 pub(crate) fn number_at(bytes: &[u8]) -> Option<u64> {
@@ -62,7 +63,13 @@ pub(crate) struct Ledger {
     next_write: u64,
     /// The numbers of the writes, each with the time of its acknowledgement.
     acknowledged: Rc<RefCell<Vec<(u64, u64)>>>,
+    /// The last acknowledgement of another cluster, or of a state that was rolled back.
+    last_foreign_ack: Rc<Cell<u64>>,
     readings: BTreeMap<HostId, Reading>,
+    /// For each master, the writes whose commit it had recorded, and that it no longer had when it last served.
+    dropped: BTreeMap<HostId, BTreeSet<u64>>,
+    /// Whether a leader has lacked a write whose commit a member had recorded.
+    pub(super) has_lost_write: bool,
 }
 
 impl Ledger {
@@ -75,12 +82,19 @@ impl Ledger {
             written: 0,
             next_write: 0,
             acknowledged: Rc::default(),
+            last_foreign_ack: Rc::default(),
             readings: BTreeMap::new(),
+            dropped: BTreeMap::new(),
+            has_lost_write: false,
         }
     }
 
     pub(crate) fn last_ack(&self) -> u64 {
         self.acknowledged.borrow().last().map_or(0, |(_, at)| *at)
+    }
+
+    pub(super) fn last_ack_of_any_cluster(&self) -> u64 {
+        self.last_ack().max(self.last_foreign_ack.get())
     }
 
     pub(super) fn acknowledged_before(&self, time: u64) -> BTreeSet<u64> {
@@ -93,16 +107,23 @@ impl Ledger {
     }
 
     /// Also forgets the writes in flight.
-    pub(super) fn forget_since(&mut self, time: u64) {
+    pub(crate) fn forget_since(&mut self, time: u64) {
+        self.last_foreign_ack.set(self.last_ack_of_any_cluster());
         let mut acknowledged = self.acknowledged.take();
         acknowledged.retain(|(_, at)| *at < time);
         self.acknowledged = Rc::new(acknowledged.into());
     }
 
+    /// Another cluster may acknowledge them.
+    pub(super) fn forget_in_flight(&mut self) {
+        self.forget_since(u64::MAX);
+    }
+
     /// Follows no redirect, so that it is known which cluster has acknowledged it.
-    fn write(&mut self, host: HostId) -> impl Future<Output = ()> + use<> {
+    fn write(&mut self, host: HostId, is_current: bool) -> impl Future<Output = ()> + use<> {
         self.written += 1;
         let (number, client, acknowledged) = (self.written, self.client.clone(), self.acknowledged.clone());
+        let last_foreign_ack = self.last_foreign_ack.clone();
         let mut roles = vec![format!("{PREFIX}{number:0DIGITS$}")];
         roles.extend((self.rewrites_constant || self.last_ack() == 0).then(|| CONSTANT_ROLE.to_owned()));
         let padding = PADDINGS
@@ -115,7 +136,10 @@ impl Ledger {
         async move {
             let response = timeout(millis(10_000), client.request(&http_address(host), request)).await;
             if matches!(response, Ok(Ok(response)) if response.status / 100 == 2) {
-                acknowledged.borrow_mut().push((number, now_micros()));
+                match is_current {
+                    true => acknowledged.borrow_mut().push((number, now_micros())),
+                    false => last_foreign_ack.set(now_micros()),
+                }
             }
         }
     }
@@ -132,10 +156,14 @@ impl Run {
         self.checks.ledger.next_write = now + if is_calm { SECOND } else { 200 * MILLISECOND };
         for host in self.members() {
             if self.machines[host].leads() {
-                let write = self.checks.ledger.write(host);
+                let is_current = self.checks.identity.is_current(&self.machines[host]);
+                let write = self.checks.ledger.write(host, is_current);
                 self.observe(write)?;
             }
             self.read_ledger(host);
+            if self.oracle.excuses.has_forked() {
+                self.compare_copies(host);
+            }
         }
         Ok(())
     }
@@ -154,19 +182,44 @@ impl Run {
         readings.extend(served_by(machine).map(|writes| (host, Reading { at, last_log, writes })));
     }
 
-    /// A member that has caught up has what its disk once had, or another member does.
-    pub(super) fn check_last_copies(&mut self) {
-        let members = || self.machines.iter().filter(|it| it.is_member);
-        let is_current =
-            |it: &&Machine| it.status.leader.is_some() && it.status.applied.map(|at| at.index) == it.status.last_log;
-        let copies = |it: &Machine| {
-            served_by(it)
-                .filter(|_| is_current(&it))
-                .unwrap_or_else(|| it.kept.clone())
+    /// Compares what a master serves with what the disks have had, once it has replayed its log.
+    fn compare_copies(&mut self, host: HostId) {
+        let (machine, ledger) = (&self.machines[host], &mut self.checks.ledger);
+        let Status {
+            applied,
+            committed,
+            term,
+            ..
+        } = machine.status;
+        let Some(served) = served_by(machine).filter(|_| applied.is_some() && applied >= committed) else {
+            return;
         };
-        let remaining = BTreeSet::from_iter(members().flat_map(copies));
-        let lost = members().find_map(|it| Some((it.node(), *it.kept.difference(&remaining).next()?)));
-        self.verdict(
+        ledger.dropped.insert(host, &machine.kept - &served);
+        if machine.leads() && applied.is_some_and(|it| it.term == term) {
+            let mut others = self.machines.iter().filter(|it| it.is_member && it.status.term <= term);
+            ledger.has_lost_write |= others.any(|it| !it.kept.is_subset(&served));
+        }
+    }
+
+    /// A member has what its disk once had, or another member does. One that does not serve has what it served last.
+    pub(super) fn check_last_copies(&mut self) {
+        let members = self.members();
+        members.iter().for_each(|host| self.compare_copies(*host));
+        let mut remaining = BTreeSet::new();
+        for host in &members {
+            let (machine, dropped) = (&self.machines[*host], self.checks.ledger.dropped.get(host));
+            remaining.extend(served_by(machine).into_iter().flatten());
+            remaining.extend(
+                machine
+                    .kept
+                    .iter()
+                    .filter(|it| dropped.is_none_or(|dropped| !dropped.contains(it))),
+            );
+        }
+        let mut members = members.iter().map(|host| &self.machines[*host]);
+        let lost = members.find_map(|it| Some((it.node(), *it.kept.difference(&remaining).next()?)));
+        self.verdict_if(
+            self.checks.ledger.has_lost_write,
             LAST_COPY,
             lost.map(|(node, number)| format!("node {node} has replaced the last copy of write {number}")),
         );
@@ -174,7 +227,7 @@ impl Run {
 
     pub(super) fn check_served(&mut self, host: HostId, before: u64) {
         let machine = &self.machines[host];
-        if let Some(served) = served_by(machine).filter(|_| self.oracle.excuse.is_none()) {
+        if let Some(served) = served_by(machine).filter(|_| self.checks.identity.is_current(machine)) {
             let lost = self
                 .checks
                 .ledger
@@ -182,7 +235,8 @@ impl Run {
                 .difference(&served)
                 .next()
                 .copied();
-            self.verdict(
+            self.verdict_if(
+                self.oracle.leaderships() > 1 || machine.starts > 1,
                 WRITES_SERVED,
                 lost.map(|number| format!("node {} lacks write {number}", machine.node())),
             );

@@ -1,4 +1,4 @@
-//! No automatic change of the voters ends a quorum that would have lasted, or leaves the cluster weaker.
+//! No swap or promotion ends a quorum that would have lasted, or leaves the cluster weaker.
 
 use std::collections::BTreeSet;
 
@@ -6,6 +6,7 @@ use anyhow::Result;
 
 use super::{QUORUM_LASTS, ZONES_RETURN};
 use crate::cluster::Machine;
+use crate::excuses::{FAILED_SPARE, INCOMPLETE_RESTORE};
 use crate::mechanisms::Mechanism;
 use crate::network::HostId;
 use crate::run::Run;
@@ -65,6 +66,8 @@ impl Run {
             Some(_) if !is_spare => Mechanism::Promotion,
             _ => Mechanism::Swap,
         };
+        let is_larger =
+            former.len() % 2 == 1 && former.is_subset(&quorum.voters) && quorum.voters.len() == former.len() + 1;
         match mechanism {
             Mechanism::Swap => quorum.former.extend((!was_joint).then_some((former, now_micros()))),
             _ => quorum.former.clear(),
@@ -84,8 +87,31 @@ impl Run {
                 .iter_mut()
                 .for_each(|harm| harm.needs_repair &= !harm.needs_witnesses);
         }
-        self.weigh_harm();
+        if let Some(host) = subject.filter(|_| mechanism == Mechanism::Promotion && is_larger)
+            && let Some(dead) = self.dead_voter_beside(host)
+        {
+            let what = format!(
+                "node {} has raised the quorum while node {dead} is down",
+                self.machines[host].node()
+            );
+            self.verdict(QUORUM_LASTS, Some(what));
+        }
         self.saw_step(mechanism, subject.unwrap_or(leader));
+    }
+
+    /// A voter that has been down ever since this master wanted to vote.
+    fn dead_voter_beside(&self, host: HostId) -> Option<u64> {
+        let asked_at = self.machines[host].wants_vote_since?;
+        self.checks.quorum.voters.iter().copied().find(|node| {
+            let voter = self.host_of(*node).map(|host| &self.machines[host]);
+            voter.is_some_and(|it| it.process.is_none() && it.stopped_at <= asked_at)
+        })
+    }
+
+    /// The operator keeps the history of this leader, whose term may be lower than another's.
+    pub(crate) fn follow_chosen(&mut self, leader: HostId) {
+        self.checks.quorum.term = 0;
+        self.follow_voters(leader);
     }
 
     pub(super) fn check_quorum(&mut self) {
@@ -93,32 +119,36 @@ impl Run {
         for (host, machine) in self.machines.iter_mut().enumerate() {
             let has_fault = machine.harm.is_some() || self.faults.active.iter().any(|fault| fault.affects(host));
             // Until it has the first entry, it depends on the member that bootstraps.
-            let is_well =
-                machine.is_member && machine.status.last_log.is_some() && machine.master().is_some() && !has_fault;
+            let takes_part = machine.status.last_log.is_some() && self.checks.identity.is_current(machine);
+            let is_well = machine.is_member && takes_part && machine.master().is_some() && !has_fault;
             machine.well_since = is_well.then(|| machine.well_since.unwrap_or(now));
         }
-        let Some(deadline) = now
-            .checked_sub(WRITE_WITHIN)
-            .filter(|_| self.oracle.excuse.is_none() && now.is_multiple_of(SECOND))
-        else {
-            return;
+        let quorum = &self.checks.quorum;
+        let waits = |host: HostId| {
+            let node = self.machines[host].node();
+            quorum.lists(node) && !quorum.voters.contains(&node) && self.dead_voter_beside(host).is_some()
         };
-        // A restore needs all members.
+        let is_held_back = quorum.voters.len() % 2 == 1 && self.running().into_iter().any(waits);
+        self.verdict_if(is_held_back, QUORUM_LASTS, None);
+        if let Some(deadline) = now.checked_sub(WRITE_WITHIN).filter(|_| now.is_multiple_of(SECOND)) {
+            self.check_writes_since(deadline);
+        }
+    }
+
+    fn check_writes_since(&mut self, deadline: u64) {
         let awaits_restore = |it: &Machine| {
             it.config.initial_state.is_some() && it.master().is_some_and(|master| master.registry().version() == 0)
         };
-        if self.machines.iter().any(|it| it.leads() && awaits_restore(it))
-            && self.machines.iter().any(|it| it.is_member && it.well_since.is_none())
-        {
-            self.checks.quorum.restore_waited_at = now;
+        let lacks_member = self.machines.iter().any(|it| it.leads() && awaits_restore(it))
+            && self.machines.iter().any(|it| it.is_member && it.well_since.is_none());
+        if lacks_member || self.faults.restore.is_interrupted() {
+            self.checks.quorum.restore_waited_at = now_micros();
         }
-        if self.checks.quorum.restore_waited_at > deadline {
-            return;
-        }
-        let is_well = |node: u64, since: u64| {
-            self.host_of(node)
-                .and_then(|host| self.machines[host].well_since)
-                .is_some_and(|at| at <= since)
+        let has_majority = |voters: &BTreeSet<u64>, since: u64| {
+            let well_since = voters
+                .iter()
+                .filter_map(|node| self.machines[self.host_of(*node)?].well_since);
+            2 * well_since.filter(|at| *at <= since).count() > voters.len()
         };
         let quorum = &self.checks.quorum;
         let sets = quorum
@@ -127,16 +157,24 @@ impl Run {
             .map(|(voters, until)| (voters, deadline.min(*until)));
         // The change may only just have given them a quorum.
         let mut sets = sets.chain((quorum.changed_at <= deadline).then_some((&quorum.voters, deadline)));
-        if let Some((voters, _)) =
-            sets.find(|(voters, since)| 2 * voters.iter().filter(|node| is_well(**node, *since)).count() > voters.len())
-        {
-            let what = || {
-                format!(
-                    "a majority of {voters:?} has no fault, but no write is acknowledged: {}",
-                    self.describe_members()
-                )
-            };
-            self.verdict(QUORUM_LASTS, (self.checks.ledger.last_ack() < deadline).then(what));
+        let is_late = self.checks.ledger.last_ack() < deadline;
+        match sets.find(|(voters, since)| has_majority(voters, *since)) {
+            Some(_) if is_late && quorum.restore_waited_at > deadline => {
+                self.oracle.excuses.note(INCOMPLETE_RESTORE, QUORUM_LASTS);
+            }
+            Some((voters, _)) => {
+                let what = || {
+                    format!(
+                        "a majority of {voters:?} has no fault, but no write is acknowledged: {}",
+                        self.describe_members()
+                    )
+                };
+                self.verdict_if(!quorum.former.is_empty(), QUORUM_LASTS, is_late.then(what));
+            }
+            None if is_late && quorum.former.iter().any(|(voters, _)| has_majority(voters, deadline)) => {
+                self.oracle.excuses.note(FAILED_SPARE, QUORUM_LASTS);
+            }
+            None => {}
         }
     }
 

@@ -36,19 +36,25 @@ pub(super) struct Inquiries {
     current: Option<Inquiry>,
     next: u64,
     was_healthy: bool,
+    last: Option<Report>,
 }
 
 impl Run {
-    /// The command, with the addresses of all members.
+    /// The members, and the masters that have returned after a restore.
+    fn known_masters(&self) -> Vec<HostId> {
+        [self.members(), self.faults.restore.returned()].concat()
+    }
+
+    /// The command, with the addresses of all masters.
     pub(crate) fn status(&self) -> Result<impl Future<Output = Report> + use<>> {
-        let (masters, seams) = (master_list(self.members())?, self.observer_seams.clone());
+        let (masters, seams) = (master_list(self.known_masters())?, self.observer_seams.clone());
         Ok(async move { cluster_status::look(&masters, &seams).await })
     }
 
     fn inquire(&mut self) -> Result<()> {
         let (status, (done, report)) = (self.status()?, oneshot::channel());
         let members = self
-            .members()
+            .known_masters()
             .into_iter()
             .map(|host| (host, stance(&self.machines[host]), self.machines[host].kept.clone()));
         self.checks.status.current = Some(Inquiry {
@@ -67,42 +73,49 @@ impl Run {
             inquiries.next = now_micros() + INTERVAL;
             let was_healthy = std::mem::replace(&mut inquiries.was_healthy, report.exit_code() == 0);
             self.counters.add(&format!("status/exit-{}", report.exit_code()), 1);
-            if report.exit_code() == 0 {
-                self.judge_healthy(inquiry, &report, was_healthy);
-            }
+            self.judge_status(inquiry, &report, was_healthy);
+            self.apply_remedies(&report)?;
+            self.checks.status.last = Some(report);
         } else if inquiries.current.is_none() && inquiries.next <= now_micros() {
             self.inquire()?;
         }
         Ok(())
     }
 
-    pub(super) fn check_final_status(&mut self) -> Result<()> {
+    pub(super) fn check_final_status(&mut self) -> Result<Option<Report>> {
+        self.checks.status.last = None;
         self.inquire()?;
         if !self.run_until(90 * SECOND, |run| run.checks.status.current.is_none())? && self.oracle.violations.is_empty()
         {
             self.verdict(STATUS_TELLS, Some("status does not end".to_owned()));
         }
-        Ok(())
+        Ok(self.checks.status.last.take())
     }
 
-    fn judge_healthy(&mut self, mut inquiry: Inquiry, report: &Report, was_healthy: bool) {
+    fn judge_status(&mut self, mut inquiry: Inquiry, report: &Report, was_healthy: bool) {
         inquiry
             .members
             .retain(|(host, before, _)| *before == stance(&self.machines[*host]));
         let stances = || inquiry.members.iter().map(|(_, stance, _)| stance);
         let clusters = BTreeSet::from_iter(stances().filter_map(|(_, cluster, _)| cluster.as_ref()));
+        let is_stalled = self.checks.ledger.last_ack_of_any_cluster() + WRITE_GAP_MAX < inquiry.began;
         let lie = if clusters.len() > 1 {
             Some("there are two clusters")
         } else if stances().filter(|(_, _, term)| term.is_some()).count() > 1 {
             Some("two masters lead")
         } else {
-            (was_healthy && self.checks.ledger.last_ack() + WRITE_GAP_MAX < inquiry.began)
-                .then_some("no write is acknowledged")
+            (was_healthy && is_stalled).then_some("no write is acknowledged")
         };
-        self.verdict(
+        let is_healthy = report.exit_code() == 0;
+        let what = |lie| format!("status is healthy, but {lie}: {}", self.describe_members());
+        self.verdict_if(
+            lie.is_some() || is_stalled,
             STATUS_TELLS,
-            lie.map(|lie| format!("status is healthy, but {lie}: {}", self.describe_members())),
+            lie.filter(|_| is_healthy).map(what),
         );
+        if !is_healthy {
+            return self.verdict_if(self.checks.ledger.has_lost_write, LOSS_REPORTED, None);
+        }
 
         let mut leaders = inquiry
             .members
@@ -118,7 +131,8 @@ impl Run {
             .members
             .iter()
             .find_map(|(host, _, kept)| Some((self.machines[*host].node(), kept.difference(&served).next()?)));
-        self.verdict(
+        self.verdict_if(
+            self.checks.ledger.has_lost_write,
             LOSS_REPORTED,
             lost.map(|(node, number)| format!("status is healthy, but the leader lacks write {number} of node {node}")),
         );

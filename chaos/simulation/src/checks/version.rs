@@ -1,6 +1,7 @@
 //! A held cluster version is not raised before the operator releases it, whatever becomes of the master that holds it.
 
 use super::HOLD_LASTS;
+use crate::cluster::Machine;
 use crate::mechanisms::Mechanism;
 use crate::plan::Plan;
 use crate::run::Run;
@@ -25,7 +26,11 @@ impl Run {
         if self.checks.version.is_raised || self.machines[0].config.supported_version < latest {
             return;
         }
-        let Some(leader) = self.leader().and_then(|host| self.machines[host].master()) else {
+        let leader = self.leader().map(|host| &self.machines[host]);
+        let Some(leader) = leader
+            .filter(|it| self.checks.identity.is_current(it))
+            .and_then(Machine::master)
+        else {
             return;
         };
         let is_raised = leader.registry().version() == latest;
@@ -33,7 +38,7 @@ impl Run {
             self.checks.version.is_raised = true;
             self.meetings.note(Mechanism::VersionRaise);
         }
-        if self.checks.version.is_held && !self.oracle.may_stop {
+        if self.checks.version.is_held {
             self.verdict(
                 HOLD_LASTS,
                 is_raised.then(|| format!("the version was raised to {latest}")),

@@ -40,6 +40,8 @@ pub(super) struct Child {
     pub(super) faults: Vec<AnyFault>,
     pub(super) planted: Option<Defect>,
     pub(super) only: Option<Vec<u64>>,
+    /// The only checks whose violations count; all if empty.
+    pub(super) checks: &'static [&'static str],
 }
 
 /// What became of it.
@@ -63,6 +65,9 @@ impl Child {
         }
         if let Some(bug) = self.planted {
             arguments.push(format!("--planted={bug}"));
+        }
+        if !self.checks.is_empty() {
+            arguments.push(format!("--checks={}", self.checks.join(",")));
         }
         if let Some(only) = &self.only {
             let numbers: Vec<String> = only.iter().map(u64::to_string).collect();

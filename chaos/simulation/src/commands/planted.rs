@@ -6,7 +6,9 @@ use planted::Defect;
 
 use super::children::{Child, Outcome, Pool, wall_seconds};
 use super::{HARNESS, HELD, VIOLATED};
-use crate::plan::{Plan, Tempo, kinds_or_all};
+use crate::guarantees::{self, Guarantee};
+use crate::oracle::Violation;
+use crate::plan::{Plan, kinds_or_all};
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Arguments {
@@ -18,7 +20,7 @@ pub(crate) struct Arguments {
     /// The first seed
     #[arg(long, default_value_t = 1)]
     seed: u64,
-    /// Kinds of faults to draw from; all by default
+    /// Kinds of faults to draw from; by default those of the bug's guarantee, or all
     #[arg(long, value_delimiter = ',')]
     faults: Vec<AnyFault>,
     /// Seeds at once; as many as there are cores by default
@@ -51,10 +53,17 @@ fn planted(arguments: &Arguments) -> Result<u8> {
         false => arguments.names.clone(),
     };
     println!("| planted bug | found by | seeds | first seed | wall seconds |\n| --- | --- | --- | --- | --- |");
+    // The bug of a guarantee counts only if that guarantee's checks find it.
+    let mut searches = Vec::new();
+    for bug in bugs {
+        let guarantees = Vec::from_iter(guarantees::ALL.iter().filter(|it| it.bug == bug.name()));
+        searches.extend(guarantees.is_empty().then_some((bug, None)));
+        searches.extend(guarantees.into_iter().map(|it| (bug, Some(it))));
+    }
     let mut missed = 0;
-    for bug in &bugs {
+    for (bug, guarantee) in &searches {
         let began = wall_seconds()?;
-        let found = find(arguments, *bug)?;
+        let found = find(arguments, *bug, *guarantee)?;
         let took = wall_seconds()? - began;
         match found {
             Some(found) => {
@@ -70,19 +79,23 @@ fn planted(arguments: &Arguments) -> Result<u8> {
             }
         }
     }
-    println!("\n{} of {} found", bugs.len() - missed, bugs.len());
+    println!("\n{} of {} found", searches.len() - missed, searches.len());
     Ok(if missed == 0 { HELD } else { VIOLATED })
 }
 
 /// Runs seeds until one shows the bug.
-fn find(arguments: &Arguments, bug: Defect) -> Result<Option<Found>> {
+fn find(arguments: &Arguments, bug: Defect, guarantee: Option<&Guarantee>) -> Result<Option<Found>> {
     let mut pool = Pool::new(arguments.jobs)?;
-    let kinds = kinds_or_all(&arguments.faults);
+    let faults = guarantee
+        .filter(|_| arguments.faults.is_empty())
+        .map_or(arguments.faults.clone(), Guarantee::faults);
+    let kinds = kinds_or_all(&faults);
     // Other seeds lack the workload or the checker that the bug needs.
     let is_useful = |seed: &u64| {
         let plan = Plan::of(*seed, None, &kinds);
         let (is_replicated, has_load) = (plan.topology.voters > 1, !plan.workloads.is_empty());
         match bug {
+            _ if let Some(guarantee) = guarantee => (guarantee.suits)(&plan),
             Defect::Agent(_) => plan.operations().is_some() && !plan.is_long() && !has_load && !is_replicated,
             Defect::Partial(planted::PartialBug::SmallProbes) => plan
                 .trial()
@@ -90,7 +103,9 @@ fn find(arguments: &Arguments, bug: Defect) -> Result<Option<Found>> {
             Defect::Partial(_) => plan.trial().is_some(),
             _ if plan.topology.agents > 0 || !is_replicated => false,
             Defect::Repair(_) => !has_load,
-            Defect::FixedTimers => has_load && plan.tempo == Tempo::Lasting,
+            Defect::Operation(planted::OperationBug::LearnerNeedsJoin) => {
+                !has_load && plan.topology.members() > plan.topology.voters
+            }
             _ if plan.is_long() => false,
             Defect::Zk(_) => !plan.zk_workloads.is_empty(),
             // Every second agent has the rules of Apache Mesos.
@@ -103,6 +118,8 @@ fn find(arguments: &Arguments, bug: Defect) -> Result<Option<Found>> {
     let mut left = (arguments.seed..)
         .filter(is_useful)
         .take(usize::try_from(arguments.seeds_max)?);
+    // A panic ends a seed whatever its checks are.
+    let counts = |violation: &Violation| guarantee.is_none_or(|it| it.checks.contains(&violation.rule.as_str()));
     let mut seeds = 0;
     loop {
         while pool.has_room()
@@ -111,9 +128,10 @@ fn find(arguments: &Arguments, bug: Defect) -> Result<Option<Found>> {
             pool.start(Child {
                 seed,
                 masters: None,
-                faults: arguments.faults.clone(),
+                faults: faults.clone(),
                 planted: Some(bug),
                 only: None,
+                checks: guarantee.map_or(&[], |it| it.checks),
             })?;
         }
         let Some((child, outcome)) = pool.next()? else {
@@ -122,7 +140,7 @@ fn find(arguments: &Arguments, bug: Defect) -> Result<Option<Found>> {
         seeds += 1;
         match outcome {
             Outcome::Report(report) => {
-                if let Some(violation) = report.violations.into_iter().next() {
+                if let Some(violation) = report.violations.into_iter().find(counts) {
                     let Child { seed, .. } = child;
                     let (rule, what) = (violation.rule, violation.what);
                     return Ok(Some(Found {

@@ -10,6 +10,8 @@ use tracing_subscriber::fmt::time::FormatTime;
 
 use super::{HARNESS, HELD, VIOLATED};
 use crate::alone::run_alone;
+use crate::excuses;
+use crate::guarantees::{EXCUSED, SEEDS};
 use crate::run::{Report, Request};
 use crate::time::{SECOND, now_micros};
 
@@ -30,6 +32,9 @@ pub(crate) struct Arguments {
     /// Numbers of the only faults to inject
     #[arg(long, value_delimiter = ',', num_args = 0..)]
     only_faults: Option<Vec<u64>>,
+    /// The only checks whose violations count; all by default
+    #[arg(long, value_delimiter = ',')]
+    checks: Vec<String>,
     /// Writes the history here
     #[arg(long)]
     history: Option<PathBuf>,
@@ -81,6 +86,7 @@ fn report(arguments: &Arguments) -> Result<Report> {
         masters: arguments.masters.map(usize::from),
         kinds: arguments.faults.clone(),
         only: arguments.only_faults.clone(),
+        checks: arguments.checks.clone(),
         history: arguments.history.clone(),
         trace: arguments.trace.clone(),
     };
@@ -115,7 +121,17 @@ fn print(report: &Report) {
         println!("{fault}");
     }
     for (name, count) in &report.coverage {
-        println!("{count:>8} {name}");
+        if !name.starts_with(SEEDS) && !name.starts_with(EXCUSED) {
+            println!("{count:>8} {name}");
+        }
+    }
+    let used = report.excuses();
+    for excuse in excuses::ALL {
+        if let Some(checks) = used.get(excuse.name) {
+            println!("EXCUSED {}: {}", excuse.name, checks.join(", "));
+            println!("  for {}; {}", excuse.subjects, excuse.period);
+            println!("  docs/guarantees.md: \"{}\"", excuse.sentence);
+        }
     }
     for violation in &report.violations {
         println!("VIOLATION {}: {}", violation.rule, violation.what);
@@ -130,6 +146,7 @@ fn print(report: &Report) {
         match report.violations.is_empty() {
             false => "VIOLATED",
             true if report.is_undecided() => "undecided",
+            true if !used.is_empty() => "held, apart from what was excused",
             true => "held",
         }
     );

@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{HARNESS, HELD, VIOLATED};
 use crate::run::Report;
-use crate::{expected, mechanisms};
+use crate::{expected, guarantees, mechanisms};
 
 /// Seeds between two writes of the file.
 const SEEDS_PER_WRITE: u32 = 100;
@@ -165,6 +165,7 @@ impl Summary {
         for name in &missing {
             println!("never reached: {name}");
         }
+        guarantees::print(&all, seeds);
         println!("{seeds} seeds altogether, {violated} violated, {undecided} undecided");
         match (violated, undecided + missing.len()) {
             (1.., _) => VIOLATED,

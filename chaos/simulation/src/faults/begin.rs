@@ -16,6 +16,11 @@ use crate::plan::{Fault, Span};
 use crate::random::Random;
 use crate::run::Run;
 
+/// By then the command has its outcome, even if the leader has accepted a transfer that fails.
+const TRANSFER_MILLIS: u64 = 16_000;
+/// By then a new master has asked for its promotion.
+const JOIN_MILLIS: u64 = 2_000;
+
 fn on_each(hosts: Vec<HostId>, undo: fn(HostId) -> Undo) -> Begun {
     let undo = hosts.iter().copied().map(undo).collect();
     (hosts, String::new(), undo)
@@ -65,13 +70,16 @@ impl Run {
             AnyFault::Restore if self.plan.operations().is_some() => return Ok(None),
             AnyFault::Restore => {
                 self.back_up()?;
-                (Vec::new(), String::new(), vec![Undo::Restore])
+                (Vec::new(), String::new(), vec![Undo::Restore(random.percent(40))])
             }
             AnyFault::UnmountedVolume => return Ok(self.unmount(victim)?.then(|| on_each(vec![victim], Undo::Mount))),
             AnyFault::OldImage => {
                 return Ok(self
                     .roll_back(victim, random)
                     .then(|| on_each(vec![victim], Undo::Start)));
+            }
+            AnyFault::ForgottenProcess if random.percent(50) && self.restore_during_outage(victim)? => {
+                (vec![victim], "in an outage".to_owned(), vec![Undo::ReturnOldMasters])
             }
             AnyFault::ForgottenProcess => {
                 return Ok(self
@@ -230,17 +238,21 @@ impl Run {
                 if let Some(leader) = self.leader()
                     && random.percent(50) =>
             {
-                self.transfer(millis(random.between(20, 400)))?;
+                self.transfer(None, millis(random.between(20, 400)))?;
                 self.net
                     .hold(leader, self.hosts.hollow, millis(random.between(500, 2_500)));
                 self.counters.add("membership/transfer-with-late-messages", 1);
                 (vec![leader], "its messages to agents are late".to_owned(), Vec::new())
             }
             FaultKind::Transfer => {
-                self.transfer(Duration::ZERO)?;
+                self.kill_follower_before(fault, TRANSFER_MILLIS)?;
+                self.transfer(self.successor(random), Duration::ZERO)?;
                 at_once(victim)
             }
-            FaultKind::AddMember => return Ok(self.add_member(random)?.map(at_once)),
+            FaultKind::AddMember => {
+                self.kill_follower_before(fault, JOIN_MILLIS)?;
+                return Ok(self.add_member(random)?.map(at_once));
+            }
             FaultKind::RemoveMember => return Ok(self.remove_member(victim)?.then(|| at_once(victim))),
             FaultKind::ReplaceMember => return Ok(self.replace(victim)?.then(|| at_once(victim))),
             FaultKind::Wipe => {

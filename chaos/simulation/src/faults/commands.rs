@@ -8,9 +8,11 @@ use replicated_log::{Admin, AdminError, Control};
 use tokio::sync::{Mutex, oneshot};
 use tokio::time::sleep;
 
+use crate::checks::TRANSFERS_SAFE;
 use crate::cluster::millis;
 use crate::mechanisms::Mechanism;
 use crate::network::HostId;
+use crate::random::Random;
 use crate::run::Run;
 use crate::time::now_micros;
 
@@ -23,8 +25,16 @@ struct Scrub {
     outcome: oneshot::Receiver<Result<Vec<String>, String>>,
 }
 
+/// One to a voter that is down.
+struct Transfer {
+    host: HostId,
+    starts: u64,
+    error: oneshot::Receiver<String>,
+}
+
 #[derive(Default)]
 pub(super) struct Commands {
+    transfers: Vec<Transfer>,
     scrubs: Vec<Scrub>,
     /// Keeps the controls in their order.
     turn: Rc<Mutex<()>>,
@@ -43,17 +53,57 @@ impl Run {
         Admin::new(addresses.collect(), self.observer_seams.clone())
     }
 
-    /// Hands the leadership to whom the leader chooses.
-    pub(super) fn transfer(&mut self, after: Duration) -> Result<()> {
-        let (admin, counters) = (self.admin(), self.counters.clone());
+    /// The voter that the operator names, preferably one that is down. Such a choice stands against the autopilot, so none is
+    /// made while a voter may be slow or unfit.
+    pub(super) fn successor(&self, random: &mut Random) -> Option<HostId> {
+        use Mechanism as M;
+        let impairs = |it: &super::Active| {
+            matches!(
+                M::of(it.kind),
+                Some(M::BadLink | M::Partial | M::DiskFault | M::Partition)
+            )
+        };
+        let voters = self.intended_voters();
+        let down = voters
+            .iter()
+            .copied()
+            .find(|host| self.machines[*host].process.is_none());
+        let any = (!voters.is_empty() && random.percent(60)).then(|| *random.one_of(&voters));
+        down.or(any).filter(|_| !self.faults.active.iter().any(impairs))
+    }
+
+    /// Hands the leadership to a master, or to whom the leader chooses.
+    pub(super) fn transfer(&mut self, to: Option<HostId>, after: Duration) -> Result<()> {
+        let (admin, counters, (done, error)) = (self.admin(), self.counters.clone(), oneshot::channel());
+        if let Some(host) = to.filter(|host| self.machines[*host].process.is_none()) {
+            let starts = self.machines[host].starts;
+            self.faults.commands.transfers.push(Transfer { host, starts, error });
+        }
+        let to = to.map(|host| self.machines[host].node());
         self.observe(async move {
             sleep(after).await;
-            match admin.transfer_leadership(None).await {
+            let outcome = admin.transfer_leadership(to).await;
+            match outcome {
+                Ok(_) if to.is_some() => counters.add("membership/transferred-to-named", 1),
                 Ok(_) => counters.add("membership/transferred", 1),
                 Err(AdminError::Refused { .. }) => counters.add("membership/transfer-refused", 1),
                 Err(_) => counters.add("membership/transfer-unknown", 1),
             }
+            drop(done.send(outcome.err().map(|it| it.to_string()).unwrap_or_default()));
         })
+    }
+
+    /// No leader accepts a transfer to a voter that is down throughout.
+    pub(super) fn complete_transfers(&mut self) -> Result<()> {
+        for mut transfer in Vec::from_iter(self.faults.commands.transfers.extract_if(.., |it| !it.error.is_empty())) {
+            let error = transfer.error.try_recv()?;
+            if self.machines[transfer.host].starts == transfer.starts {
+                let was_accepted = error.contains("was elected instead") || error.contains("still leads");
+                let what = was_accepted.then(|| format!("a transfer to a voter that is down was attempted: {error}"));
+                self.verdict_if(error.contains("does not respond"), TRANSFERS_SAFE, what);
+            }
+        }
+        Ok(())
     }
 
     /// Only `Resume` is retried, because repairs wait for it.

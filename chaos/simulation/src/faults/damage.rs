@@ -1,6 +1,5 @@
 //! Faults that take data from a master: from its disk or its memory.
 
-use std::collections::BTreeSet;
 use std::fs::File;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
@@ -11,6 +10,7 @@ use replicated_log::MemoryStore;
 
 use super::{Begun, Undo};
 use crate::checks::{Severity, ledger};
+use crate::excuses::{NEW_DIRECTORY, TORN_WRITE};
 use crate::network::HostId;
 use crate::plan::Fault;
 use crate::random::Random;
@@ -20,9 +20,9 @@ use crate::time::{MILLISECOND, now_micros};
 /// For how many milliseconds no sync completes before the power goes, at most.
 const BLACKOUT_MAX: u64 = 400;
 /// Where a master keeps the files that its repairs have replaced.
-const REPLACED_FILES: &str = "damaged";
-/// After so many, a master with damaged memory waits for the operator to restart it.
-const REPAIRS_MAX: usize = 3;
+pub(super) const REPLACED_FILES: &str = "damaged";
+/// The disk loses power within so many operations.
+const FAILS_WITHIN: u64 = 40;
 
 /// `db`, `journal`, `large`, `snapshot` and so on.
 fn kind_of(path: &Path) -> String {
@@ -75,7 +75,8 @@ impl Run {
 
     pub(super) fn fail_disk(&mut self, host: HostId, random: &mut Random) -> &'static str {
         self.harm(host, Severity::Transient);
-        self.machines[host].has_failing_disk = true;
+        // The master may need as many again to notice.
+        self.machines[host].disk_fails_until = Some(self.machines[host].store.operations() + 2 * FAILS_WITHIN);
         let store = &self.machines[host].store;
         match random.between(0, 2) {
             0 => {
@@ -87,7 +88,7 @@ impl Run {
                 "the next sync fails"
             }
             _ => {
-                store.lose_power_after(random.between(0, 40), random.next());
+                store.lose_power_after(random.between(0, FAILS_WITHIN), random.next());
                 "the disk loses power at one of its next operations"
             }
         }
@@ -121,7 +122,7 @@ impl Run {
     }
 
     pub(super) fn damage_file(&mut self, host: HostId, random: &mut Random) -> String {
-        let machine = &self.machines[host];
+        let machine = &mut self.machines[host];
         let mut files = machine.store.files();
         files.retain(|path| !path.starts_with(REPLACED_FILES));
         if files.is_empty() {
@@ -134,12 +135,12 @@ impl Run {
         if kind == FileDamage::MissingFile {
             machine.store.remove_file(path);
         }
-        if machine.may_be_torn {
-            self.oracle.excuse("damage-like-a-torn-write");
+        if machine.may_be_torn && path.starts_with("log") {
+            machine.go_back(TORN_WRITE);
         }
         let has_damaged_db = kind_of(path) == "db" || machine.harm.as_ref().is_some_and(|harm| harm.has_damaged_db);
         if has_damaged_db && machine.status.voters.len() == 1 && has_blank_mark(&machine.store) {
-            self.oracle.excuse("damage-like-a-new-directory");
+            machine.go_back(NEW_DIRECTORY);
         }
         self.counters.add(&format!("damage/{}", kind_of(path)), 1);
         let is_latent = machine.process.as_ref().is_some_and(|process| {
@@ -183,21 +184,6 @@ impl Run {
         members
     }
 
-    /// As the manual says for a master whose repairs have paused.
-    pub(super) fn lift_repair_limit(&self, host: HostId) {
-        let machine = &self.machines[host];
-        let files = machine.store.files();
-        let repairs = files
-            .iter()
-            .filter_map(|it| it.strip_prefix(REPLACED_FILES).ok()?.iter().next());
-        if BTreeSet::from_iter(repairs).len() >= REPAIRS_MAX && self.flipped().contains(&host) {
-            self.ask_to_stop(host);
-        }
-        if machine.harm.is_some() {
-            machine.store.remove_file(REPLACED_FILES.as_ref());
-        }
-    }
-
     /// Flips a bit of a weight behind the program's back, as failing memory does. Returns whether there is that weight.
     pub(super) fn flip_memory(&mut self, host: HostId, random: &mut Random) -> Result<bool> {
         let machine = &self.machines[host];
@@ -216,6 +202,7 @@ impl Run {
             .and_then(|it| it.write_all_at(&flipped.to_ne_bytes(), address))
             .context("cannot flip a bit")?;
         process.has_flipped_bit.set(true);
+        self.faults.has_flipped_bit = true;
         Ok(true)
     }
 
@@ -230,19 +217,10 @@ impl Run {
         hosts
     }
 
-    /// Scrubs the masters that still have a flipped bit. Returns whether there are any.
+    /// Stands in for the periodic scrub, on the masters that still have a flipped bit. Returns whether there are any.
     pub(crate) fn scrub_memory(&mut self) -> Result<bool> {
         let flipped = self.flipped();
         flipped.iter().try_for_each(|host| self.scrub(*host))?;
         Ok(!flipped.is_empty())
-    }
-
-    /// The comparison of states needs a majority of intact masters of one release.
-    pub(super) fn scrub_disputed_memory(&mut self) -> Result<()> {
-        let harmed = self.machines.iter().filter(|it| it.harm.is_some()).count();
-        if 2 * (self.flipped().len() + harmed) >= self.intended_voters().len() {
-            self.scrub_memory()?;
-        }
-        Ok(())
     }
 }

@@ -9,6 +9,7 @@ use crate::checks::Severity;
 use crate::network::HostId;
 use crate::random::Random;
 use crate::run::Run;
+use crate::time::now_micros;
 
 /// Voters below which none is removed.
 const VOTERS_MIN: usize = 3;
@@ -66,6 +67,7 @@ impl Run {
             .into_iter()
             .find(|host| self.machines[*host].config.is_learner);
         if let Some(host) = learner.filter(|_| random.percent(60)) {
+            self.machines[host].wants_vote_since.get_or_insert(now_micros());
             let (admin, counters, node) = (self.admin(), self.counters.clone(), self.machines[host].node());
             self.observe(async move { counters.add("membership/promoted", admin.promote(node).await.is_ok().into()) })?;
             return Ok(None);
@@ -86,20 +88,14 @@ impl Run {
         (machine.config.spare, machine.config.is_learner) = role;
         (machine.config.node_id, machine.config.join) = (self.faults.next_node, others);
         machine.config.hold_cluster_version = false;
+        machine.wants_vote_since = (role == (false, false)).then(now_micros);
         self.faults.next_node += 1;
         self.start(host)
     }
 
-    pub(super) fn other_raft_addresses(&self, host: HostId) -> Vec<String> {
+    pub(crate) fn other_raft_addresses(&self, host: HostId) -> Vec<String> {
         let others = self.members().into_iter().filter(|other| *other != host);
         others.map(|other| self.machines[other].raft_address.clone()).collect()
-    }
-
-    /// All that its `--join` names may have left since.
-    pub(super) fn update_join_flag(&mut self, host: HostId) {
-        if !self.machines[host].config.join.is_empty() {
-            self.machines[host].config.join = self.other_raft_addresses(host);
-        }
     }
 
     pub(super) fn remove_member(&mut self, host: HostId) -> Result<bool> {

@@ -6,8 +6,9 @@ use anyhow::Result;
 use chaos::fault::AnyFault;
 use replicated_log::MemoryStore;
 
-use crate::checks::Severity;
+use crate::checks::{Reached, Severity};
 use crate::cluster::Machine;
+use crate::excuses::{OLDER_IMAGE, ONLY_MASTER};
 use crate::network::HostId;
 use crate::random::Random;
 use crate::run::Run;
@@ -24,6 +25,7 @@ pub(crate) struct Image {
     incarnation: u64,
     /// Whether the master needed no other vote.
     is_alone: bool,
+    reached: Reached,
     taken_at: u64,
 }
 
@@ -36,6 +38,7 @@ impl Machine {
             kept: self.kept.clone(),
             incarnation: self.incarnation,
             is_alone: self.status.voters.len() == 1,
+            reached: self.reached,
             taken_at: now_micros(),
         }
     }
@@ -49,14 +52,25 @@ impl Run {
         }
     }
 
-    fn boot_from(&mut self, host: HostId, image: Image, is_witnessed: bool) {
+    fn boot_from(&mut self, host: HostId, image: Image, witnesses: BTreeSet<HostId>) {
         self.kill(host);
         let is_superseded = image.incarnation < self.machines[host].incarnation;
+        let (is_witnessed, is_only_member) = (!witnesses.is_empty(), self.members() == [host]);
         let harm = self.harm(host, Severity::Rollback);
         (harm.needs_repair, harm.needs_witnesses) = (is_superseded || is_witnessed, is_witnessed && !is_superseded);
         let machine = &mut self.machines[host];
         machine.store.copy_from(&image.files);
         machine.kept = image.kept;
+        if !is_only_member || !image.is_alone || machine.status.voters.len() > 1 {
+            let rollback = machine.go_back(OLDER_IMAGE);
+            (rollback.witnesses, rollback.is_superseded) = (witnesses, is_superseded);
+        } else if std::mem::replace(&mut machine.reached, image.reached) != image.reached {
+            // No other log remains, so everything is judged again from the state in the image.
+            self.oracle.excuses.roll_back(ONLY_MASTER, image.taken_at, now_micros());
+            self.oracle.excuses.set(ONLY_MASTER, None, false);
+            self.oracle.forget_cluster();
+            self.checks.ledger.forget_since(image.taken_at);
+        }
     }
 
     /// Stops a master, and replaces its disk by an earlier image. Returns whether there is one.
@@ -71,21 +85,17 @@ impl Run {
             random.one_of(&machine.images)
         }
         .clone();
-        let is_well = |host: &HostId| {
-            self.machines[*host]
-                .well_since
-                .is_some_and(|since| since + WITNESS_TIME <= now)
+        let is_voter = |host: HostId| machine.status.voters.contains_key(&self.machines[host].node());
+        let is_well = |host: HostId| {
+            let since = self.machines[host].well_since;
+            is_voter(host) && since.is_some_and(|since| since + WITNESS_TIME <= now)
         };
-        let is_witnessed = machine.status.voters.len() > 1
-            && machine.status.voters.contains_key(&machine.node())
-            && self.members().iter().all(is_well)
-            && image.taken_at + WITNESS_TIME <= now
-            && machine.kept.len() > image.kept.len() + 3;
-        if !is_witnessed && image.incarnation == machine.incarnation {
-            self.oracle.excuse("image-without-witness");
-        }
+        let is_older = image.taken_at + WITNESS_TIME <= now && machine.kept.len() > image.kept.len();
+        let are_linked = self.faults.links_clear_since + WITNESS_TIME <= now;
+        let mut witnesses = BTreeSet::from_iter(self.members());
+        witnesses.retain(|other| *other != host && is_older && are_linked && is_well(host) && is_well(*other));
         let is_regrown = image.is_alone && machine.status.voters.len() > 1;
-        self.boot_from(host, image, is_witnessed);
+        self.boot_from(host, image, witnesses);
         self.checks.identity.may_lead_alone.extend(is_regrown.then_some(host));
         true
     }
@@ -96,13 +106,6 @@ impl Run {
             return Ok(false);
         }
         self.kill(host);
-        if self.machines[host]
-            .harm
-            .as_ref()
-            .is_some_and(|harm| harm.needs_witnesses)
-        {
-            self.oracle.excuse("image-without-witness");
-        }
         self.machines[host].unmounted = Some(self.machines[host].image());
         self.wipe(host);
         self.start(host).map(|()| true)
@@ -115,7 +118,7 @@ impl Run {
             .take()
             .filter(|_| self.machines[host].is_member)
         {
-            self.boot_from(host, volume, false);
+            self.boot_from(host, volume, BTreeSet::new());
         }
         self.start(host)
     }

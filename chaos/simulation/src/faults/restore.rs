@@ -5,17 +5,66 @@ use std::io::Write;
 use std::sync::Arc;
 
 use anyhow::Result;
-use chaos::fault::AnyFault;
+use chaos::fault::FaultKind;
 use chaos::lifecycle::FleetError;
 use client::{Encoding, MasterList, Operator};
 use master_server::InitialState;
 use seams::{Peek, Seams};
 use tokio::sync::watch;
 
+use crate::checks::BACKUP_READABLE;
+use crate::cluster::Machine;
+use crate::excuses::{FLIPPED_BIT, RESTORE};
 use crate::mechanisms::Mechanism;
 use crate::network::HostId;
 use crate::run::Run;
-use crate::time::now_micros;
+use crate::time::{SECOND, now_micros};
+
+/// Every backup has about so many parts, as a large one has.
+const PARTS: usize = 6;
+/// The operator leaves returned masters alone for so long.
+const NOTICED_AFTER: u64 = 5 * SECOND;
+
+/// What is still to happen to the last restore.
+#[derive(Default)]
+pub(crate) struct Restore {
+    is_interruption_due: bool,
+    /// Its file, once the masters have been restarted without it.
+    unfinished: Option<Arc<InitialState>>,
+    /// The masters that were down during it, and when they returned.
+    old: Vec<HostId>,
+    is_return_due: bool,
+    returned_at: Option<u64>,
+}
+
+impl Restore {
+    pub(super) fn plan_interruption(&mut self) {
+        self.is_interruption_due = true;
+    }
+
+    /// They return once the restore serves: a new master that they call earlier waits for the operator.
+    pub(super) fn plan_return(&mut self) {
+        self.is_return_due = !self.old.is_empty();
+    }
+
+    pub(crate) fn is_interrupted(&self) -> bool {
+        self.unfinished.is_some()
+    }
+
+    /// The cluster serves. Returns whether the restore had been interrupted.
+    pub(crate) fn finish(&mut self) -> bool {
+        self.is_interruption_due = false;
+        self.unfinished.take().is_some()
+    }
+
+    pub(crate) fn is_away(&self, host: HostId) -> bool {
+        self.returned_at.is_none() && self.old.contains(&host)
+    }
+
+    pub(crate) fn returned(&self) -> Vec<HostId> {
+        self.returned_at.map(|_| self.old.clone()).unwrap_or_default()
+    }
+}
 
 /// Clones share the last backup, with the time at which it was requested.
 #[derive(Clone)]
@@ -25,6 +74,8 @@ pub(crate) struct Backups {
     last: watch::Sender<Option<(Arc<InitialState>, u64)>>,
     /// Why a backup that the masters have served cannot be read.
     defect: watch::Sender<Option<String>>,
+    /// When a master of another cluster last led.
+    stranger_led_at: watch::Sender<Option<u64>>,
 }
 
 impl Backups {
@@ -34,7 +85,13 @@ impl Backups {
             seams,
             last: watch::Sender::default(),
             defect: watch::Sender::default(),
+            stranger_led_at: watch::Sender::default(),
         }
+    }
+
+    /// They may be of another cluster, which the operator sees when inspecting them.
+    pub(crate) fn discard_in_flight(&self) {
+        self.stranger_led_at.send_replace(Some(now_micros()));
     }
 
     pub(crate) async fn save(self) -> Result<(), FleetError> {
@@ -47,12 +104,15 @@ impl Backups {
         while let Some(chunk) = snapshot.chunk().await.map_err(refused)? {
             content.extend_from_slice(&chunk);
         }
+        if *self.stranger_led_at.peek() >= Some(began) {
+            return Err(FleetError::Refused("another cluster may have served it".to_owned()));
+        }
         // Masters read a backup only from a real file. Its random name follows from the seed, which two processes may share.
         let harness = |error: std::io::Error| FleetError::Harness(error.to_string());
         let prefix = format!("simulated-backup-{}-", std::process::id());
         let mut file = tempfile::NamedTempFile::with_prefix(prefix).map_err(harness)?;
         file.write_all(&content).map_err(harness)?;
-        let state = InitialState::read(file.path()).map_err(|error| {
+        let state = InitialState::read_in_parts(file.path(), content.len() / PARTS).map_err(|error| {
             // The name differs between two runs of a seed.
             let error = error
                 .to_string()
@@ -68,9 +128,10 @@ impl Backups {
 impl Run {
     /// A bit that has flipped in memory makes a backup unreadable, which `snapshot save` reports.
     pub(crate) fn check_backups(&mut self) {
-        let defect = self.backups.defect.send_replace(None);
-        if let Some(error) = defect.filter(|_| !self.plan.has_fault(AnyFault::FlippedMemory)) {
-            self.oracle.violated("backup-is-readable", error);
+        match self.backups.defect.send_replace(None) {
+            Some(_) if self.faults.has_flipped_bit => self.oracle.excuses.note(FLIPPED_BIT, BACKUP_READABLE),
+            Some(error) => self.oracle.violated(BACKUP_READABLE, error),
+            None => {}
         }
     }
 
@@ -95,11 +156,18 @@ impl Run {
         self.faults.removals.clear();
         self.faults.replacement = Default::default();
         self.faults.members_change();
+        for host in std::mem::take(&mut self.faults.restore).old {
+            self.kill(host);
+            self.machines[host].is_forgotten = false;
+        }
         let (mut voters, mut hosts) = (self.intended_voters(), self.members());
         if let Some((host, is_listed)) = forgotten {
             voters.retain(|voter| *voter != host || is_listed);
             hosts.retain(|other| *other != host);
             self.machines[host].is_member = false;
+            if !is_listed {
+                self.record_member_change(FaultKind::RemoveMember, host);
+            }
         }
         let members = BTreeMap::from_iter(
             voters
@@ -108,11 +176,125 @@ impl Run {
         );
         self.checks.restored(saved_at);
         self.oracle.forget_cluster();
+        self.oracle.excuses.roll_back(RESTORE, saved_at, now_micros());
         for host in hosts {
             self.install_restored(host, &members, &state)?;
         }
         self.saw_step(Mechanism::Restore, voters[0]);
         Ok(true)
+    }
+
+    /// All other masters go down, and the operator restores a single one. Returns whether that applies.
+    pub(super) fn restore_during_outage(&mut self, survivor: HostId) -> Result<bool> {
+        let (voters, mut old) = (self.intended_voters(), self.members());
+        let is_ordinary = |it: &Machine| !it.is_forgotten && it.unmounted.is_none() && it.outdated_config.is_none();
+        let applies = self.plan.operations().is_none()
+            && self.backups.last.peek().is_some()
+            && (voters.len() > 2 && voters.contains(&survivor))
+            && self.is_complete()
+            && self.machines.iter().all(is_ordinary);
+        if !applies {
+            return Ok(false);
+        }
+        old.retain(|host| *host != survivor);
+        for host in old.iter().copied() {
+            self.kill(host);
+            (self.machines[host].is_member, self.machines[host].is_forgotten) = (false, true);
+            if voters.contains(&host) {
+                self.record_member_change(FaultKind::RemoveMember, host);
+            }
+        }
+        self.restore(None)?;
+        self.faults.restore.old = old;
+        Ok(true)
+    }
+
+    pub(crate) fn has_old_masters(&self) -> bool {
+        !self.faults.restore.old.is_empty()
+    }
+
+    /// The remedy for two clusters, in favor of the restore.
+    pub(super) fn dismiss_old_masters(&mut self) -> Result<()> {
+        let restore = &mut self.faults.restore;
+        if restore
+            .returned_at
+            .take_if(|at| *at + NOTICED_AFTER < now_micros())
+            .is_none()
+        {
+            return Ok(());
+        }
+        self.counters.add("remedy/old-masters", 1);
+        for host in std::mem::take(&mut restore.old) {
+            self.kill(host);
+            let machine = &mut self.machines[host];
+            machine.is_forgotten = false;
+            let role = (machine.config.spare, machine.config.is_learner);
+            if role == (false, false) {
+                self.record_member_change(FaultKind::AddMember, host);
+            }
+            self.join(host, role)?;
+        }
+        Ok(())
+    }
+
+    /// Interrupts a restore between two parts, or lets the old masters return once it serves.
+    pub(super) fn disturb_restore(&mut self) -> Result<()> {
+        let is_restoring = self.oracle.excuses.is_in_force(RESTORE);
+        if !is_restoring && std::mem::take(&mut self.faults.restore.is_return_due) {
+            self.faults.restore.returned_at = Some(now_micros());
+            self.counters.add("restore/old-masters-returned", 1);
+            // The manual has the file removed at the next restart. After that, only the directory tells of the restore.
+            for host in self.members() {
+                self.machines[host].config.initial_state = None;
+            }
+            self.inject_operation(FaultKind::Kill, 0)?;
+            return self
+                .faults
+                .restore
+                .returned()
+                .into_iter()
+                .try_for_each(|host| self.start(host));
+        }
+        let Some(leader) = self.faults.restore.is_interruption_due.then(|| self.leader()).flatten() else {
+            return Ok(());
+        };
+        let leader = &self.machines[leader];
+        let registry = leader.master().map(|it| it.registry());
+        if !registry.is_some_and(|it| it.restoration().is_some() && !it.is_restored()) {
+            return Ok(());
+        }
+        self.counters.add("restore/interrupted", 1);
+        self.faults.restore.is_interruption_due = false;
+        self.faults.restore.unfinished.clone_from(&leader.config.initial_state);
+        let running = self.running();
+        for host in self.members() {
+            self.kill(host);
+            self.machines[host].config.initial_state = None;
+        }
+        running.into_iter().try_for_each(|host| self.start(host))
+    }
+
+    /// The remedy for an interrupted restore.
+    pub(super) fn finish_restore(&mut self) -> Result<()> {
+        let lacks_file = |host: &HostId| {
+            let machine = &self.machines[*host];
+            machine.config.initial_state.is_none() && machine.status.voters.contains_key(&machine.node())
+        };
+        let (host, state) = (
+            self.running().into_iter().rfind(lacks_file),
+            &self.faults.restore.unfinished,
+        );
+        if let Some((host, state)) = host.zip(state.clone()) {
+            self.counters.add("remedy/finish-restore", 1);
+            let machine = &mut self.machines[host];
+            machine.config.initial_state = Some(state);
+            // A restore takes the list of members in place of `--join`.
+            if !std::mem::take(&mut machine.config.join).is_empty() {
+                machine.config.initial_cluster = machine.status.voters.clone();
+            }
+            self.ask_to_stop(host);
+        }
+        Ok(())
     }
 
     fn install_restored(

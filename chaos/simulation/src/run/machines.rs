@@ -3,8 +3,10 @@
 use std::rc::Rc;
 
 use anyhow::Result;
+use seams::Peek;
 
 use super::Run;
+use crate::checks::{MASTER_LIVES, RESTORE_FINAL};
 use crate::cluster::{Ended, Process};
 use crate::network::HostId;
 use crate::time::{MILLISECOND, now_micros};
@@ -29,10 +31,13 @@ impl Run {
         hosts
     }
 
-    /// The member that claims to lead in the highest term.
+    /// The member that claims to lead in the highest term, preferably of the current cluster.
     pub(crate) fn leader(&self) -> Option<HostId> {
         let leaders = self.members().into_iter().filter(|host| self.machines[*host].leads());
-        leaders.max_by_key(|host| self.machines[*host].status.term)
+        leaders.max_by_key(|host| {
+            let machine = &self.machines[*host];
+            (self.checks.identity.is_current(machine), machine.status.term)
+        })
     }
 
     pub(crate) fn host_of(&self, node: u64) -> Option<HostId> {
@@ -43,7 +48,8 @@ impl Run {
     pub(crate) fn start(&mut self, host: HostId) -> Result<()> {
         let machine = &mut self.machines[host];
         machine.restart_at = None;
-        if !(machine.is_member || machine.is_forgotten) || machine.process.is_some() {
+        let is_enabled = machine.is_member || (machine.is_forgotten && !self.faults.restore.is_away(host));
+        if !is_enabled || machine.process.is_some() {
             return Ok(());
         }
         let process = Rc::new(Process {
@@ -66,7 +72,15 @@ impl Run {
         let machine = &mut self.machines[host];
         (machine.restart_at, machine.well_since) = (None, None);
         if let Some(process) = machine.process.take() {
-            process.master.take();
+            machine.stopped_at = now_micros();
+            // The sampler is not told of every step of the log.
+            if let Some((_, status)) = process
+                .master
+                .take()
+                .filter(|_| self.checks.identity.is_current(machine))
+            {
+                machine.reached.advance(&status.peek());
+            }
             self.trace.numbers(now_micros(), "killed", &[host as u64]);
             self.scheduler.kill(host);
             self.lose_witness(host);
@@ -154,12 +168,18 @@ impl Run {
             Ended::Refused(reason) if reason.starts_with("joining the cluster") => {
                 self.counters.add("master/join-failed", 1)
             }
+            Ended::Refused(reason) | Ended::Failed(reason) if !self.faults.restore.returned().is_empty() => {
+                self.oracle.violated(
+                    RESTORE_FINAL,
+                    format!("node {node} exits beside the old masters: {reason}"),
+                )
+            }
             Ended::Refused(reason) => self
                 .oracle
                 .violated("master-starts", format!("node {node} does not start: {reason}")),
             Ended::Failed(reason) => self
                 .oracle
-                .violated("master-lives", format!("node {node} failed: {reason}")),
+                .violated(MASTER_LIVES, format!("node {node} failed: {reason}")),
         }
         self.kill(host);
         let machine = &mut self.machines[host];
@@ -172,6 +192,14 @@ impl Run {
         {
             machine.config.initial_state = None;
         }
+        // The operator repeats a join that has failed, with the addresses of today.
+        if machine.last_exit.contains("joining the cluster")
+            && !machine.config.join.is_empty()
+            && !self.checks.quorum.lists(node)
+        {
+            self.machines[host].config.join = self.other_raft_addresses(host);
+        }
+        let machine = &mut self.machines[host];
         if ended != Ended::Stopped || !self.faults.will_start(host) {
             machine.restart_at = Some(if restarts_itself { now } else { now + RESTART_AFTER });
         }

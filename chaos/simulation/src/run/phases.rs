@@ -8,19 +8,22 @@ use chaos::partial::Kind;
 use xxhash_rust::xxh3::Xxh3;
 
 use super::{Report, Run, UNDECIDED};
-use crate::checks::Severity;
+use crate::checks::{LIFECYCLE, LIVENESS, RECOVERS, Severity};
+use crate::excuses::{DAMAGED_MAJORITY, FLIPPED_BIT, HISTORY, RESTORE};
+use crate::guarantees::{self, CUT_SHORT};
 use crate::network::NAME_SERVER_TIMEOUT;
 use crate::time::{MILLISECOND, SECOND, now_micros};
 
 /// For the bootstrap and the joins. On slow links and disks, each of their steps may take more than a second.
 const BEGIN_MAX: u64 = 60 * SECOND;
 /// After the faults, for every member to take part again, and then for all to be equal.
-const RECOVERY_MAX: u64 = 40 * SECOND;
+pub(crate) const RECOVERY_MAX: u64 = 40 * SECOND;
 /// The same for a cluster that may have stopped for good.
 const STOPPED_AFTER: u64 = 12 * SECOND;
+/// For the operator to learn that a restore waits: `status` takes over 20 s then, and the first run may have begun too early.
+const REMEDY_WITHIN: u64 = 50 * SECOND;
 /// From a complete cluster to an acknowledged write.
 const WRITE_WITHIN: u64 = 5 * SECOND;
-const LIVENESS: &str = "liveness";
 
 /// What the liveness checker finds if the run ends at that time.
 fn liveness_until(history: &History, end: u64) -> Finding {
@@ -40,7 +43,7 @@ impl Run {
     pub(super) fn phases(&mut self) -> Result<()> {
         self.phase(Phase::Begin);
         if !self.bootstrap()? {
-            self.not_live("liveness-start", "the cluster has not formed");
+            self.not_live("the cluster has not formed");
             return Ok(());
         }
         self.run_trial()?;
@@ -57,7 +60,7 @@ impl Run {
         self.counters
             .add(if has_recovered { "end/recovered" } else { "end/stopped" }, 1);
         self.phase(Phase::End);
-        if has_recovered && self.oracle.excuse.is_none() && self.plan.operations().is_some() {
+        if has_recovered && self.plan.operations().is_some() && !self.oracle.excuses.has_suspended(LIFECYCLE) {
             self.await_checks()?;
         }
         self.check_backups();
@@ -89,73 +92,92 @@ impl Run {
         Ok(true)
     }
 
+    /// Whether every member takes part in its role.
+    pub(crate) fn is_complete(&self) -> bool {
+        !self.has_old_masters() && self.members().into_iter().all(|host| self.is_settled(host))
+    }
+
+    /// Returns whether it is done. Gives up early while the cluster may have stopped for good.
+    fn await_recovery(&mut self, is_done: impl Fn(&Run) -> bool) -> Result<bool> {
+        let deadline = now_micros() + STOPPED_AFTER;
+        self.run_until(RECOVERY_MAX, |run| {
+            is_done(run) || (deadline <= now_micros() && run.oracle.excuses.covers(RECOVERS))
+        })?;
+        Ok(is_done(self))
+    }
+
     /// Returns whether the cluster has returned to full strength.
     fn recover(&mut self) -> Result<bool> {
-        let limit = if self.oracle.may_stop {
-            STOPPED_AFTER
-        } else {
-            RECOVERY_MAX
-        };
-        let is_complete = |run: &Run| run.members().into_iter().all(|host| run.is_settled(host));
         // The bound on the first write includes neither lookups that still wait for a name server, nor repairs.
         let silences_names = |kind| matches!(kind, AnyFault::Partial(Kind::FirstNameServer | Kind::AllNameServers));
         if self.plan.topology.has_names && self.plan.faults.iter().any(|fault| silences_names(fault.kind)) {
             self.run_until(NAME_SERVER_TIMEOUT.as_secs() * SECOND, |_| false)?;
         }
+        let is_restored = |run: &Run| !run.oracle.excuses.is_in_force(RESTORE) || run.oracle.excuses.covers(RECOVERS);
+        self.run_until(REMEDY_WITHIN, is_restored)?;
         let needs_repair = self.machines.iter().any(|it| it.severity() > Some(Severity::Transient));
         // Two voters have no quorum during a rolling restart.
         let has_two_voters = self.machines.iter().any(|it| it.status.voters.len() == 2);
         let is_changing = self.is_replacing() || (has_two_voters && !self.rolling_restart.is_empty());
-        if (needs_repair || is_changing || !self.has_one_history()) && !self.run_until(limit, is_complete)? {
-            self.not_live("full-strength-returns", "not all members take part after the faults");
+        let has_rolled_back = self.oracle.excuses.first_rollback().is_some();
+        let serves = |run: &Run| run.is_complete() && !run.oracle.excuses.is_in_force(RESTORE);
+        if (needs_repair || is_changing || has_rolled_back) && !self.await_recovery(serves)? {
+            self.not_live("not all members take part after the faults");
             return Ok(false);
         }
         self.phase(Phase::Healed);
         let healed = now_micros();
         if !self.run_until(WRITE_WITHIN, |run| run.checks.ledger.last_ack() > healed)? {
-            self.not_live("liveness-write", "no write is acknowledged after the faults");
+            self.not_live("no write is acknowledged after the faults");
             return Ok(false);
         }
         self.run_until(SECOND, |run| run.plan.workloads.is_empty())?;
         self.load.stop();
-        if self.has_one_history() {
+        if !self.oracle.excuses.covers(HISTORY) {
             self.run_until(RECOVERY_MAX, |run| run.load.is_over().unwrap_or(true))?;
             if !self.load.is_over()? {
-                self.not_live("liveness-load", "the workloads do not end");
+                self.not_live("the workloads do not end");
             }
         }
-        let has_converged = |run: &Run| is_complete(run) && run.are_equal();
-        let mut is_done = self.run_until(limit, has_converged)?;
+        let has_converged = |run: &Run| run.is_complete() && run.are_equal();
+        let mut is_done = self.await_recovery(has_converged)?;
         if is_done && self.scrub_memory()? {
-            is_done = self.run_until(limit, has_converged)?;
+            is_done = self.await_recovery(has_converged)?;
         }
         if !is_done {
-            self.not_live("liveness-equal", "the members are not equal after the faults");
+            self.not_live("the members are not equal after the faults");
         }
         Ok(is_done)
     }
 
-    /// Whether every acknowledged write must still count, as the checkers of the history assume.
-    pub(crate) fn has_one_history(&self) -> bool {
-        self.oracle.excuse.is_none() && !self.checks.identity.was_restored()
-    }
-
-    fn not_live(&mut self, rule: &str, what: &str) {
-        if !self.oracle.may_stop && self.oracle.violations.is_empty() {
+    fn not_live(&mut self, what: &str) {
+        if self.oracle.violations.is_empty() {
             self.oracle
-                .violated(rule, format!("{what}: {}", self.describe_members()));
+                .violated_unless_excused(RECOVERS, format!("{what}: {}", self.describe_members()));
         }
     }
 
-    /// Lets the checkers judge the whole history. What they leave undecided is counted: it is no pass.
+    /// Lets the checkers judge the history. What they leave undecided is counted: it is no pass.
     fn judge(&mut self, history: &History) {
-        for mut verdict in chaos::check::check(history) {
+        self.check_ids(history);
+        let excuses = &mut self.oracle.excuses;
+        if !self.plan.workloads.is_empty() && self.plan.has_fault(AnyFault::FlippedMemory) {
+            excuses.note(FLIPPED_BIT, LIVENESS);
+        }
+        let is_cut_short = excuses.has_forked() || (excuses.covers(HISTORY) && !self.plan.workloads.is_empty());
+        self.counters.add(CUT_SHORT, is_cut_short.into());
+        for judgement in chaos::check::judge(history) {
+            let mut verdict = judgement.verdict;
+            for name in judgement.excused.keys() {
+                self.oracle.excuses.note_reported(name, &verdict.check);
+            }
             // The history does not say who votes, so after a change its checker counts a majority among the wrong masters.
-            if let Some(changed_at) = self.faults.members_changed_at.filter(|_| self.oracle.may_stop)
+            if let Some((changed_at, damaged_at)) = self.faults.members_changed_at.zip(self.faults.majority_damaged_at)
                 && verdict.check == LIVENESS
                 && matches!(verdict.finding, Finding::Violated { .. })
             {
-                verdict.finding = liveness_until(history, changed_at);
+                self.oracle.excuses.note(DAMAGED_MAJORITY, LIVENESS);
+                verdict.finding = liveness_until(history, changed_at.max(damaged_at));
             }
             match &verdict.finding {
                 Finding::Held { .. } => self.counters.add(&format!("check/{}", verdict.check), 1),
@@ -177,17 +199,16 @@ impl Run {
     pub(super) fn report(mut self) -> Result<(Report, History)> {
         self.hosts.machines.clone().for_each(|host| self.count(host));
         self.meetings.count(&self.counters);
-        if let Some(excuse) = self.oracle.excuse {
-            self.counters.add(&format!("undetectable/{excuse}"), 1);
-        }
+        self.oracle.excuses.rollbacks().for_each(|it| self.recorder.record(it));
         self.counters.add("election/leaderships", self.oracle.leaderships());
         for (name, count) in self.counters.all() {
             self.recorder.record(Record::Coverage(Coverage { name, count }));
         }
         let history = self.recorder.finish()?;
-        if self.has_one_history() && self.oracle.violations.is_empty() {
+        if self.oracle.violations.is_empty() {
             self.judge(&history);
         }
+        guarantees::count(&self.counters, &self.oracle.excuses);
         let mut bytes = Vec::new();
         history.write(&mut bytes)?;
         let mut hash = Xxh3::new();

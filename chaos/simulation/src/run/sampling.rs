@@ -6,8 +6,10 @@ use replicated_log::{Event, Role, Status};
 use seams::PeekAndUpdate;
 
 use super::Run;
+use crate::excuses::FLIPPED_BIT;
 use crate::mechanisms::Mechanism;
 use crate::network::HostId;
+use crate::oracle::SAME_STATE;
 use crate::time::now_micros;
 
 const STEPS: [(Event, Mechanism); 5] = [
@@ -46,7 +48,11 @@ impl Run {
         let Some(status) = status else { return };
         let former = std::mem::replace(&mut self.machines[host].status, status);
         self.machines[host].may_be_torn = false;
+        let is_same_process = process.was_sampled.replace(true);
         if self.check_identity(host) {
+            self.follow_rollbacks(host, is_same_process.then_some(&former));
+            let machine = &mut self.machines[host];
+            machine.reached.advance(&machine.status);
             self.compare(host, &former);
             self.check_recovery(host);
             self.record_sample(host, &master, process.has_flipped_bit.get());
@@ -67,6 +73,9 @@ impl Run {
 
     fn record_sample(&mut self, host: HostId, master: &Master, has_flipped_bit: bool) {
         let (machine, (index, hash)) = (&self.machines[host], master.state_hash());
+        if has_flipped_bit {
+            self.oracle.excuses.note(FLIPPED_BIT, SAME_STATE);
+        }
         // Before anything is applied there is no state to compare.
         let (status, is_comparable) = (&machine.status, index > 0 && !has_flipped_bit);
         let role = match status.role {
