@@ -107,10 +107,15 @@ impl<S: StateMachine> ReplicatedLog<S> {
         self.0.base.versions.reached()
     }
 
-    /// Lets this replica pack entries and move them to sled in the background, which is much faster, once [`ReplicatedLog::version`] has reached
+    /// Lets this replica pack entries and move them to sled in the background, once [`ReplicatedLog::version`] has reached
     /// `since`. Releases up to 0.3.0 cannot open its directory from then on. Call it within a tokio runtime.
     pub fn pack_records_since(&self, since: u32) {
         self.0.raise_format(since, crate::storage::log_store::Format::Packed);
+    }
+
+    /// The same, and appends no longer wait when the journal is full. Releases up to 0.6.0 cannot open its directory from then on.
+    pub fn alternate_journal_since(&self, since: u32) {
+        self.0.raise_format(since, crate::storage::log_store::Format::TwoHalves);
     }
 
     /// Sends every other voter a message that exists since this version, as a later program might; returns why one has not

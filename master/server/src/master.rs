@@ -500,6 +500,8 @@ async fn start_log(
     let starting = async move {
         let log = ReplicatedLog::open(log, seams, machine).await?;
         log.pack_records_since(master_core::version::PACKED_RECORDS.since);
+        // The first version that 0.6.0 lacks.
+        log.alternate_journal_since(master_core::version::MACHINE_IDENTITIES.since);
         Ok(log)
     };
     match &config.log_runtime {

@@ -2,12 +2,12 @@
 //!
 //! A flush of sled wakes its pool of threads, waits for the device, and then needs our sync of a growing file. So sled gets small
 //! appends in bulk. The file has two halves: when one is full, it is sealed for the `drain`, and appends continue in the other.
-//! Before [`Format::Packed`], and in releases up to 0.6.0, only the first half is used. Each half holds
+//! Before [`Format::TwoHalves`] only the first half is used, and overflows when it is full. Each half holds
 //!
 //! ```text
 //! records × (length u32 | value of meta: number of the write, committed id, record of the log, [vote, [last id]]) | 0 u32
 //! ```
-//! Only [`Format::Packed`] has votes here. Each of its records repeats the vote and the id of the log's last entry, so that damage
+//! Votes are here from [`Format::Packed`] on. Each record then repeats the vote and the id of the log's last entry, so that damage
 //! to an earlier record can be repaired.
 //!
 //! Records count as long as their numbers follow that of sled's last write, from either half into the other. A half is overwritten
@@ -115,7 +115,7 @@ impl Backlog {
             match change {
                 Change::Append(entries) => write.entries.extend_from_slice(entries),
                 Change::Committed(Some(id)) => write.committed = Some(*id),
-                Change::Vote(vote) if format == Format::Packed => write.vote = Some(*vote),
+                Change::Vote(vote) if format >= Format::Packed => write.vote = Some(*vote),
                 _ => return None,
             }
         }
@@ -227,7 +227,7 @@ impl Journal {
         let is_aside = |bytes: &usize| match format {
             Format::LargeInParts => false,
             Format::LargeAside => *bytes > VALUE_BYTES_MAX,
-            Format::Packed => true,
+            Format::Packed | Format::TwoHalves => true,
         };
         let (payload, aside) = (sizes().sum::<usize>(), sizes().filter(is_aside).sum::<usize>());
         let is_small = payload <= HALF_BYTES / 4 && payload - aside <= SLED_BYTES_MAX / 4;
@@ -239,17 +239,17 @@ impl Journal {
             write.committed,
             encode_record(&write.entries).map_err(io::Error::other)?.into(),
         );
-        let vote = write.vote.or(self.tip.vote).filter(|_| format == Format::Packed);
+        let vote = write.vote.or(self.tip.vote).filter(|_| format >= Format::Packed);
         let last = write.entries.last().map(|entry| entry.log_id).or(self.tip.last);
         let record = vote.map_or_else(|| encode_value(&record), |vote| encode_value(&(&record, vote, last)));
         let record = record.map_err(io::Error::other)?;
         let bytes = [&(record.len() as u32).to_le_bytes()[..], &record, &END].concat();
         let sled_bytes = self.sled_bytes + bytes.len() - END.len() - aside;
-        if bytes.len() > HALF_BYTES || (format != Format::Packed && sled_bytes > SLED_BYTES_MAX) {
+        if bytes.len() > HALF_BYTES || (format < Format::Packed && sled_bytes > SLED_BYTES_MAX) {
             return Ok(false);
         }
         if offset + bytes.len() > HALF_BYTES {
-            if format != Format::Packed || !self.seal() {
+            if format < Format::TwoHalves || !self.seal() {
                 return Ok(false);
             }
             offset = 0;

@@ -37,13 +37,20 @@ pub(crate) enum Format {
     LargeAside = 4,
     /// A record of any size may hold many entries, and the journal also takes votes.
     Packed = 7,
+    /// The journal's second half may hold writes, which releases up to 0.6.0 would miss after a crash. The records are the same.
+    TwoHalves = 8,
 }
 
 impl Format {
-    pub(super) const NEWEST: Format = Format::Packed;
+    pub(super) const NEWEST: Format = Format::TwoHalves;
 
     pub(crate) fn parse(stored: u8) -> Option<Format> {
-        let known = [Format::LargeInParts, Format::LargeAside, Format::Packed];
+        let known = [
+            Format::LargeInParts,
+            Format::LargeAside,
+            Format::Packed,
+            Format::TwoHalves,
+        ];
         known.into_iter().find(|format| *format as u8 == stored)
     }
 }

@@ -8,7 +8,7 @@
 //! | --- | --- | --- |
 //! | [`Format::LargeInParts`] | one value | nothing |
 //! | [`Format::LargeAside`] | one value | an entry that exceeds a value |
-//! | [`Format::Packed`] | any number of values | an entry with a [large command](is_large), and overflow until it is moved (`upkeep`) |
+//! | from [`Format::Packed`] on | any number of values | an entry with a [large command](is_large), and overflow until it is moved (`upkeep`) |
 //!
 //! The steps of a write are ordered so that a crash after any of them leaves a log without a gap. A record counts while its first
 //! part is there, which is written last and removed first. Nothing here makes anything durable.
@@ -84,7 +84,7 @@ pub(crate) trait Trees: Sized + Send + 'static {
     fn log_value(&self, key: &LogKey) -> io::Result<Option<Bytes>>;
 
     /// All keys and values of the log, in order.
-    fn log_values(&self) -> impl DoubleEndedIterator<Item = io::Result<(Bytes, Bytes)>>;
+    fn log_values(&self) -> impl Iterator<Item = io::Result<(Bytes, Bytes)>>;
 
     /// Sets keys beside the log in one atomic step.
     fn set_meta(&mut self, values: Vec<(&'static str, Vec<u8>)>) -> io::Result<()>;
@@ -206,10 +206,8 @@ impl<T: Trees> Layout<T> {
     /// Appends for a write that waits.
     fn append(&mut self, entries: &[Entry]) -> io::Result<usize> {
         let ordinary = entries.iter().filter(|entry| !is_large(entry));
-        let packing = match self.format {
-            Format::Packed if ordinary.map(entry_bytes).sum::<usize>() <= SLED_BYTES_MAX => Packing::InParts,
-            _ => Packing::Whole,
-        };
+        let fits = self.format >= Format::Packed && ordinary.map(entry_bytes).sum::<usize>() <= SLED_BYTES_MAX;
+        let packing = if fits { Packing::InParts } else { Packing::Whole };
         self.append_packed(entries, packing)
     }
 
@@ -279,7 +277,7 @@ impl<T: Trees> Layout<T> {
     fn record_bytes_max(&self) -> usize {
         match self.format {
             Format::LargeInParts | Format::LargeAside => value_bytes_max(),
-            Format::Packed => PACKED_BYTES_MAX,
+            Format::Packed | Format::TwoHalves => PACKED_BYTES_MAX,
         }
     }
 

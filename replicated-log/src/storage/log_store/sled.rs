@@ -14,6 +14,7 @@ mod former;
 mod open;
 #[cfg(test)]
 mod power_loss;
+mod scan;
 mod trees;
 
 use std::io;
@@ -21,6 +22,7 @@ use std::io;
 pub(crate) use self::files::remove_derived;
 pub(crate) use self::former::place_of;
 pub(crate) use self::open::{open, read};
+pub(super) use self::scan::ScannedTrees;
 pub(super) use self::trees::SledTrees;
 
 type SledDisk = super::LogDisk<SledTrees>;

@@ -136,7 +136,7 @@ impl Trees for ModelTrees {
         Ok(self.log.get(key).cloned())
     }
 
-    fn log_values(&self) -> impl DoubleEndedIterator<Item = io::Result<(Bytes, Bytes)>> {
+    fn log_values(&self) -> impl Iterator<Item = io::Result<(Bytes, Bytes)>> {
         self.log
             .iter()
             .map(|(key, value)| Ok((Bytes::copy_from_slice(key), value.clone())))

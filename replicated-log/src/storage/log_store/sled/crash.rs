@@ -287,7 +287,7 @@ fn a_store_of_a_newer_version_is_refused() {
     }
     assert!(matches!(
         refusal(&directory, &node()),
-        OpenError::Format { found: 9, expected: 7 }
+        OpenError::Format { found: 9, expected: 8 }
     ));
 }
 

@@ -159,25 +159,49 @@ fn each_damaged_file_is_named_or_does_no_harm() {
     }
 }
 
-/// sled has indexed the entry at a start, so it finds the damage only when the leaf is read.
 #[test]
-fn a_damaged_leaf_hides_neither_earlier_nor_later_entries() {
-    let directory = tempfile::tempdir().unwrap();
-    let expected = write_directory(directory.path());
-    let path = directory.path().join("db");
-    let mut bytes = fs::read(&path).unwrap();
-    for at in 0..bytes.len() - 300 {
-        if bytes[at] == 41 && bytes[at..at + 300] == [41; 300] {
-            bytes[at] ^= 1;
-        }
+fn a_flipped_bit_in_an_entry_costs_that_entry_wherever_sled_has_it() {
+    let scratch = tempfile::tempdir().unwrap();
+    let whole = scratch.path().join("whole");
+    let mut expected = write_directory(&whole);
+    let (mut disk, _) = open(&whole, &node()).unwrap();
+    // Some segments that no start has indexed, with splits and merges of leaves.
+    for index in 60..240 {
+        disk.write(&[Change::Append(vec![entry(index)])]).unwrap();
+        disk.make_durable().unwrap();
+        expected.entries.push(entry(index));
     }
-    fs::write(path, bytes).unwrap();
-    assert!(open(directory.path(), &node()).is_err_and(|error| error.is_damage()));
-    let (_, left) = crate::storage::log_store::salvage(&directory.path().into()).unwrap();
-    assert!(left.is_exact && left.vote == expected.vote && left.last == Some(entry(59).log_id));
-    assert!(left.entries.values().all(|entry| expected.entries.contains(entry)));
-    assert_eq!(
-        [0, 41, 59].map(|index| left.entries.contains_key(&index)),
-        [true, false, true]
-    );
+    disk.write(&[Change::Purge(entry(9).log_id)]).unwrap();
+    disk.make_durable().unwrap();
+    while disk.drain.step().unwrap() {}
+    disk.write(&[Change::Committed(None)]).unwrap();
+    disk.make_durable().unwrap();
+    drop(disk);
+
+    for index in [15, 45, 100, 235] {
+        let directory = scratch.path().join(index.to_string());
+        copy(&whole, &directory);
+        let mut bytes = fs::read(directory.join("db")).unwrap();
+        for run in bytes.chunk_by_mut(|one, next| one == next) {
+            if run.len() > 2000 && run[0] == index as u8 {
+                run[1000] ^= 1;
+            }
+        }
+        fs::write(directory.join("db"), bytes).unwrap();
+        let opened = open(&directory, &node());
+        assert!(matches!(opened, Err(OpenError::Damaged(reason)) if reason.contains("checksum")));
+        let (owner, left) = crate::storage::log_store::salvage(&directory.as_path().into()).unwrap();
+        assert!(
+            owner.is_some() && left.is_exact && left.vote == expected.vote,
+            "entry {index}"
+        );
+        let others = expected.entries[10..]
+            .iter()
+            .filter(|entry| entry.log_id.index != index);
+        assert!(
+            left.entries.values().eq(others),
+            "entry {index}: {:?}",
+            left.entries.keys()
+        );
+    }
 }

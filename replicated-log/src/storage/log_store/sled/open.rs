@@ -9,6 +9,7 @@ use super::super::damage::reading;
 use super::super::disk::{load, open_trees};
 use super::super::layout::{self, OpenError, TREES_FILE};
 use super::super::{NodeRecord, Recovered};
+use super::scan::preserving_tail;
 use super::{SledDisk, SledTrees, former, sled_error};
 
 /// For how long the lock may stay with a dying process before the start fails.
@@ -31,20 +32,22 @@ pub(crate) fn open(directory: &Path, node: &NodeRecord) -> Result<(SledDisk, Rec
 }
 
 pub(super) fn open_as_it_is(directory: &Path, node: &NodeRecord) -> Result<(SledDisk, Recovered), OpenError> {
-    SledDisk::open(&directory.into(), node)
+    let directory = directory.into();
+    preserving_tail(&directory, || SledDisk::open(&directory, node))
 }
 
 /// Reads the store in `directory`, whosever it is; `None` if nothing was ever written. sled writes there all the same: this is for copies.
 pub(crate) fn read(directory: &Path) -> Result<Option<(NodeRecord, Recovered)>, OpenError> {
     let directory = directory.into();
-    reading(|| {
+    let read = || {
         let (trees, backlog) = open_trees::<SledTrees>(&directory)?;
         let Some(node) = layout::stored_identity(&trees)? else {
             return Ok(None);
         };
         let (_, recovered) = load(trees, &directory, backlog)?;
         Ok(Some((node, recovered)))
-    })
+    };
+    preserving_tail(&directory, || reading(read))
 }
 
 pub(super) fn open_when_unlocked(directory: &Path) -> Result<::sled::Db, OpenError> {

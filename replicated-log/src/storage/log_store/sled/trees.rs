@@ -96,7 +96,7 @@ impl Trees for SledTrees {
         Ok(self.log.get(key).map_err(sled_error)?.map(Bytes::from_owner))
     }
 
-    fn log_values(&self) -> impl DoubleEndedIterator<Item = io::Result<(Bytes, Bytes)>> {
+    fn log_values(&self) -> impl Iterator<Item = io::Result<(Bytes, Bytes)>> {
         self.log.iter().map(|item| {
             let (key, value) = item.map_err(sled_error)?;
             Ok((Bytes::from_owner(key), Bytes::from_owner(value)))

@@ -83,7 +83,7 @@ impl Log {
 
 fn packed(disk: &MemoryStore) -> LogDisk<ModelTrees> {
     let (mut log, _) = disk.mount().open_log(&node()).unwrap();
-    log.write(&[Change::RaiseFormat(Format::Packed)]).unwrap();
+    log.write(&[Change::RaiseFormat(Format::TwoHalves)]).unwrap();
     log.make_durable().unwrap();
     log
 }

@@ -88,7 +88,7 @@ async fn appends_and_votes_continue_while_a_scrub_holds_sled() {
     let log = data.path().join("log");
     let (disk, recovered) = open(&log, &node()).unwrap();
     let mut store = LogStore::on_thread(recovered, disk).unwrap();
-    store.raise_format(Format::Packed).await.unwrap();
+    store.raise_format(Format::TwoHalves).await.unwrap();
     let checkpoint = store.checkpoint(&data.path().into()).await.unwrap();
     let held = fs::read(log.join("db")).unwrap();
     // More than one half of the journal.

@@ -91,6 +91,9 @@ fn only_entries_with_a_large_command_stay_in_files() {
     for entries in written.chunks(3) {
         write(&mut disk, Change::Append(entries.to_vec()));
     }
+    let journal = fs::read(directory.path().join("journal")).unwrap();
+    let second_half = &journal[journal.len() / 2..];
+    assert!(second_half.iter().all(|byte| *byte == 0), "0.6.0 would miss it");
     assert!(places(&mut disk) > 3, "without a drain, the journal overflows");
     write(&mut disk, Change::Vote(vote(5, 1, false)));
     assert_eq!(disk.journal.writes(), 1, "a vote goes to the journal");

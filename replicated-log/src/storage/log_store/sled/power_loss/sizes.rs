@@ -96,7 +96,7 @@ const MEDIUM: Mix = Mix {
 const PACKED: Mix = Mix {
     sizes: &[100, 5000, 15_000, 30_000],
     calm: 8,
-    raising: Some((10, Format::Packed)),
+    raising: Some((10, Format::TwoHalves)),
     ..MEDIUM
 };
 
