@@ -3,11 +3,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use openraft::errors::{RPCError, ReplicationClosed, StreamingError, Unreachable};
 use openraft::network::RPCOption;
 use openraft::raft::{AppendEntriesRequest, AppendResult, SnapshotResponse, VoteRequest, VoteResponse};
 use openraft::{EntryPayload, RaftNetworkFactory, RaftNetworkV2};
+use seams::PeekAndUpdate;
+use tokio::sync::watch;
 
 use crate::LogPosition;
 use crate::raft::Raft;
@@ -37,14 +40,32 @@ impl StateMachine for Nothing {
     fn install(&mut self, _upto: LogPosition, (): ()) {}
 }
 
-/// Member 3 grants every vote and stores everything at once; member 1 is dead.
-struct Obliging;
-struct ObligingPeer(u64);
+/// Which entries member 3 acknowledges.
+#[derive(Clone, Copy, Default, PartialEq)]
+pub(crate) enum Acknowledges {
+    #[default]
+    All,
+    /// It does not answer heartbeats either.
+    Nothing,
+    /// It answers the first request that goes beyond this entry with this entry, and no such request after that.
+    UpTo(LogId),
+}
+
+/// Member 3 grants every vote, and by default stores everything at once; member 1 is dead. Clones are the same.
+#[derive(Clone, Default)]
+pub(crate) struct Obliging {
+    pub(crate) acknowledges: watch::Sender<Acknowledges>,
+    /// What member 3 was sent.
+    pub(crate) received: watch::Sender<Vec<AppendEntriesRequest<TypeConfig>>>,
+    has_answered_in_part: Arc<AtomicBool>,
+}
+
+pub(crate) struct ObligingPeer(u64, Obliging);
 
 impl RaftNetworkFactory<TypeConfig> for Obliging {
     type Network = ObligingPeer;
     async fn new_client(&mut self, target: u64, _node: &Node) -> ObligingPeer {
-        ObligingPeer(target)
+        ObligingPeer(target, self.clone())
     }
 }
 
@@ -67,11 +88,20 @@ impl RaftNetworkV2<TypeConfig> for ObligingPeer {
         _option: RPCOption,
     ) -> Result<AppendResult<TypeConfig>, RPCError<TypeConfig>> {
         self.alive()?;
-        Ok(Ok(request
-            .entries
-            .last()
-            .map(|entry| entry.log_id)
-            .or(request.prev_log_id)))
+        let last = request.entries.last().map(|entry| entry.log_id).or(request.prev_log_id);
+        self.1.received.send_modify(|received| received.push(request));
+        let mut acknowledges = self.1.acknowledges.subscribe();
+        loop {
+            match *acknowledges.peek_and_update() {
+                Acknowledges::All => return Ok(Ok(last)),
+                Acknowledges::UpTo(end) if last <= Some(end) => return Ok(Ok(last)),
+                Acknowledges::UpTo(end) if !self.1.has_answered_in_part.swap(true, Ordering::Relaxed) => {
+                    return Ok(Ok(Some(end)));
+                }
+                Acknowledges::UpTo(_) | Acknowledges::Nothing => {}
+            }
+            acknowledges.changed().await.unwrap();
+        }
     }
 
     async fn vote(
@@ -121,7 +151,12 @@ pub(crate) fn members() -> Entry {
 
 /// Member 2, which never campaigns by itself, and where its snapshots are. `delay` can hold back what its disk reports.
 pub(crate) async fn replica(delay: &Delay) -> (Raft, Arc<SnapshotStore>) {
-    let mount = MemoryStore::new().mount();
+    replica_on(&MemoryStore::new(), delay, Obliging::default()).await
+}
+
+/// The same on this disk, and with these peers.
+pub(crate) async fn replica_on(disk: &MemoryStore, delay: &Delay, peers: Obliging) -> (Raft, Arc<SnapshotStore>) {
+    let mount = disk.mount();
     let node = NodeRecord {
         node_id: 2,
         cluster_name: "fixture".into(),
@@ -141,6 +176,20 @@ pub(crate) async fn replica(delay: &Delay) -> (Raft, Arc<SnapshotStore>) {
         enable_elect: false,
         ..openraft::Config::default()
     };
-    let raft = openraft::Raft::new(2, Arc::new(options), Obliging, store, machine);
+    let raft = openraft::Raft::new(2, Arc::new(options), peers, store, machine);
     (raft.await.unwrap(), snapshots)
+}
+
+/// Member 2 as a follower of member 1. Its log ends with entry 4, and nothing is known to be committed.
+pub(crate) async fn follower(disk: &MemoryStore, peers: Obliging) -> Raft {
+    let (raft, _) = replica_on(disk, &Delay::default(), peers).await;
+    let others = (1..=4).map(|index| entry(index, EntryPayload::Blank));
+    let sent = append(std::iter::once(members()).chain(others).collect(), None);
+    raft.append_entries(sent).await.unwrap().unwrap();
+    raft
+}
+
+/// With a paused clock, returns when openraft has done all that it can, and long before any of its timers.
+pub(crate) async fn settle() {
+    tokio::time::sleep(std::time::Duration::from_millis(5)).await;
 }

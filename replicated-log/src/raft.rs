@@ -6,6 +6,8 @@
 
 pub(crate) mod applied;
 pub(crate) mod compaction;
+#[cfg(test)]
+mod departures;
 pub(crate) mod options;
 pub(crate) mod state_machine;
 pub(crate) mod view;

@@ -8,7 +8,7 @@ use super::election::Elector;
 use crate::raft::Raft;
 use crate::status::counters::Event;
 use crate::transport::{proto, unavailable, wire};
-use crate::types::type_config::{TypeConfig, Vote};
+use crate::types::type_config::{LogId, TypeConfig, Vote};
 
 /// Judges a request by its term and log alone.
 ///
@@ -26,6 +26,11 @@ pub(crate) async fn vote_despite_lease(
     }
     request.leadership_transfer_from = Some(response.vote);
     raft.vote(request).await
+}
+
+/// openraft's rule for a pre-vote, without the lease.
+fn would_grant(own: Vote, last_log_id: Option<LogId>, request: &VoteRequest<TypeConfig>) -> bool {
+    request.vote >= own && request.last_log_id >= last_log_id
 }
 
 impl Elector {
@@ -53,11 +58,7 @@ impl Elector {
             // openraft has no way to waive the lease for a pre-vote.
             Some(own) if self.wants_election() => {
                 let last_log_id = store.last_log_id();
-                VoteResponse::new(
-                    own,
-                    last_log_id,
-                    request.vote >= own && request.last_log_id >= last_log_id,
-                )
+                VoteResponse::new(own, last_log_id, would_grant(own, last_log_id, &request))
             }
             _ => self.raft.pre_vote(request).await.map_err(unavailable)?,
         };
@@ -72,7 +73,7 @@ impl Elector {
 mod tests {
     use super::*;
     use crate::fixture;
-    use crate::types::type_config::vote;
+    use crate::types::type_config::{log_id, vote};
 
     #[tokio::test(start_paused = true)]
     async fn a_lease_is_waived_even_if_the_stored_vote_lags_but_a_shorter_log_is_rejected() {
@@ -86,6 +87,24 @@ mod tests {
                 let response = vote_despite_lease(&raft, stored, request(last_log_id)).await;
                 assert_eq!(response.unwrap().vote_granted, is_granted, "{stored:?}");
             }
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_pre_vote_cannot_waive_the_lease_and_is_judged_as_openraft_does_once_that_has_ended() {
+        let raft = fixture::follower(&Default::default(), Default::default()).await;
+        let (own, last_log_id) = (vote(1, 1, true), Some(log_id(1, 4)));
+        let mut waiving = VoteRequest::new(vote(2, 3, false), last_log_id);
+        waiving.leadership_transfer_from = Some(own);
+        assert!(!raft.pre_vote(waiving).await.unwrap().vote_granted);
+        tokio::time::sleep(std::time::Duration::from_secs(60)).await;
+        for (term, last, expected) in [(2, 4, true), (2, 5, true), (2, 3, false), (1, 4, false), (0, 4, false)] {
+            let request = VoteRequest::new(vote(term, 3, false), Some(log_id(1, last)));
+            assert_eq!(would_grant(own, last_log_id, &request), expected);
+            assert_eq!(
+                raft.pre_vote(request).await.unwrap(),
+                VoteResponse::new(own, last_log_id, expected)
+            );
         }
     }
 }

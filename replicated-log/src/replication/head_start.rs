@@ -5,9 +5,8 @@
 //! as an answered heartbeat, and names the voter's last entry. So those first requests are answered here, and the leader's first
 //! entries leave at once.
 //!
-//! Nothing is committed by these answers: they confirm entries of earlier terms only, which count once an entry of this term is
-//! really on a quorum (Raft §5.4.2). The lease is not used for reads. But openraft takes them for signs of life, so a caller that needs
-//! a real one asks for one after [`HeadStart::last_answer`].
+//! `docs/internals/openraft.md` says why that is safe. openraft takes these answers for signs of life, so a caller that needs a real one
+//! asks for one after [`HeadStart::last_answer`].
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -91,6 +90,7 @@ impl HeadStart {
 #[cfg(test)]
 mod tests {
     use openraft::EntryPayload;
+    use seams::Peek;
 
     use super::*;
     use crate::fixture;
@@ -103,6 +103,20 @@ mod tests {
             vote: vote(term, 2, true),
             ..fixture::append(entries.collect(), Some(previous))
         }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_first_probe_of_openraft_can_be_answered_from_the_vote() {
+        let peers = fixture::Obliging::default();
+        peers.acknowledges.send_replace(fixture::Acknowledges::Nothing);
+        let raft = fixture::follower(&Default::default(), peers.clone()).await;
+        raft.trigger().elect(false).await.unwrap();
+        fixture::settle().await;
+        let received = peers.received.peek().clone();
+        let probe = received.iter().find(|request| !request.entries.is_empty()).unwrap();
+        let head_start = HeadStart::default();
+        head_start.granted(3, 2, Some(log_id(1, 4)));
+        assert_eq!(head_start.matched(3, probe), Some(log_id(1, 4)));
     }
 
     #[tokio::test(start_paused = true)]
