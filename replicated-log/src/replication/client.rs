@@ -307,20 +307,14 @@ impl RaftNetworkV2<TypeConfig> for Client {
                 tokio::time::sleep(Duration::from_millis(1)).await;
                 return Err(Unreachable::new(&AnyError::error("placeholder for removed members")).into());
             }
-            let (head_start, is_heartbeat) = (&self.sender.head_start, self.lane == Lane::Control);
+            let head_start = &self.sender.head_start;
             let mut first = None;
-            if is_heartbeat || head_start.knows_log_of(self.target) {
+            if self.lane == Lane::Entries && head_start.knows_log_of(self.target) {
                 let Some(request) = input.next().await else {
                     return Ok(stream::empty().boxed());
                 };
-                let known = match is_heartbeat {
-                    true => head_start
-                        .answers_heartbeat(self.target, &request)
-                        .then_some(request.prev_log_id),
-                    false => head_start.matched(self.target, &request).map(Some),
-                };
-                if let Some(matched) = known {
-                    return Ok(stream::iter([Ok(Ok(matched))]).boxed());
+                if let Some(matched) = head_start.matched(self.target, &request) {
+                    return Ok(stream::iter([Ok(Ok(Some(matched)))]).boxed());
                 }
                 first = Some(request);
             }

@@ -1,9 +1,8 @@
 //! Lets a new leader use what the voters told it in the election, instead of asking them again.
 //!
-//! openraft's leader knows nothing about its followers. It accepts no write before a quorum has answered a heartbeat, and finds the
-//! end of each log by a binary search in which every step takes a round trip and carries up to a MiB. But a granted vote is as good
-//! as an answered heartbeat, and names the voter's last entry. So those first requests are answered here, and the leader's first
-//! entries leave at once.
+//! openraft's leader knows nothing about its followers. It probes for the end of each log, which takes a round trip, and accepts no
+//! write before a quorum has answered. But a granted vote names the voter's last entry. So the probe is answered here, and the
+//! leader's first entries leave at once.
 //!
 //! `docs/internals/openraft.md` says why that is safe. openraft takes these answers for signs of life, so a caller that needs a real one
 //! asks for one after [`HeadStart::last_answer`].
@@ -26,7 +25,6 @@ struct Grant {
     term: u64,
     /// The voter's last entry, if this replica has the same one; until entries are sent to the voter.
     shared: Option<LogId>,
-    is_heartbeat_answered: bool,
     is_probe_answered: bool,
     /// When a request was last answered in the voter's place.
     answered_at: Option<Instant>,
@@ -41,22 +39,10 @@ impl HeadStart {
         let grant = Grant {
             term,
             shared: shared.filter(|shared| shared.leader_id.term < term),
-            is_heartbeat_answered: false,
             is_probe_answered: false,
             answered_at: None,
         };
         self.grants().insert(voter, grant);
-    }
-
-    /// Whether a heartbeat may count as answered; true for the first one of a term.
-    pub(super) fn answers_heartbeat(&self, voter: NodeId, request: &AppendEntriesRequest<TypeConfig>) -> bool {
-        let mut grants = self.grants();
-        let grant = grants
-            .get_mut(&voter)
-            .filter(|grant| grant.term == request.vote.leader_id.term && !grant.is_heartbeat_answered);
-        let Some(grant) = grant else { return false };
-        (grant.is_heartbeat_answered, grant.answered_at) = (true, Some(Instant::now()));
-        true
     }
 
     /// When a request was last answered here. Its voter may have been dead by then.
@@ -125,7 +111,7 @@ mod tests {
         head_start.granted(3, 2, Some(log_id(1, 10)));
         assert_eq!(head_start.last_answer(), None);
         tokio::time::advance(std::time::Duration::from_millis(100)).await;
-        assert!(head_start.answers_heartbeat(3, &request(2, 1..=1)));
+        assert!(head_start.matched(3, &request(2, 1..=1)).is_some());
         assert_eq!(head_start.last_answer(), Some(Instant::now()));
         tokio::time::advance(std::time::Duration::from_millis(100)).await;
         assert!(head_start.matched(3, &request(2, 4..=6)).is_some());
@@ -155,7 +141,5 @@ mod tests {
 
         head_start.granted(3, 2, Some(log_id(1, 10)));
         assert_eq!(head_start.matched(3, &request(3, 4..=6)), None);
-        let answered = [3, 2, 2].map(|term| head_start.answers_heartbeat(3, &request(term, 1..=1)));
-        assert_eq!(answered, [false, true, false]);
     }
 }
