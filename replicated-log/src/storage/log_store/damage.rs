@@ -1,16 +1,37 @@
 //! Errors that name the damaged file.
 
+use std::cell::Cell;
 use std::io;
-use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::panic::{self, AssertUnwindSafe, catch_unwind};
+use std::sync::Once;
 
 use super::layout::{OpenError, TREES_FILE};
 
 /// How a reason begins that names its file.
 const NAMED: &str = "file '";
 
+thread_local! {
+    static IS_READING: Cell<bool> = const { Cell::new(false) };
+}
+
+/// A panic of sled within [`reading`] becomes an error with the same text. Printed too, it would look like a crash.
+fn silence_caught_panics() {
+    let former = panic::take_hook();
+    panic::set_hook(Box::new(move |info| {
+        if !(IS_READING.get() && info.location().is_some_and(|place| place.file().contains("sled-"))) {
+            former(info);
+        }
+    }));
+}
+
 /// Reads what sled keeps in its log file. sled panics at some of what it does not expect there.
 pub(super) fn reading<T>(read: impl FnOnce() -> Result<T, OpenError>) -> Result<T, OpenError> {
-    let read = catch_unwind(AssertUnwindSafe(read)).unwrap_or_else(|panic| {
+    static HOOK: Once = Once::new();
+    HOOK.call_once(silence_caught_panics);
+    let was_reading = IS_READING.replace(true);
+    let read = catch_unwind(AssertUnwindSafe(read));
+    IS_READING.set(was_reading);
+    let read = read.unwrap_or_else(|panic| {
         let text = panic.downcast_ref::<&str>().map(|text| (*text).to_owned());
         let text = text.or_else(|| panic.downcast_ref::<String>().cloned());
         let text = text.unwrap_or_else(|| "it panics".to_owned());

@@ -1,8 +1,8 @@
 //! Every file of a real directory, damaged in every way that a disk or a person may damage it. A replica is refused with
 //! the name of the file, or has everything it had: never a panic that ends the process, never less than was promised.
 
+use std::fs;
 use std::path::{Path, PathBuf};
-use std::{fs, panic};
 
 use super::super::{Change, ClusterId, ClusterRecord, Disk, Format, NodeRecord, Recovered};
 use super::open;
@@ -87,13 +87,6 @@ fn copy(from: &Path, to: &Path) {
 
 #[test]
 fn each_damaged_file_is_named_or_does_no_harm() {
-    // sled's panics are caught; what they print would hide the lines of a failure.
-    let hook = panic::take_hook();
-    panic::set_hook(Box::new(move |info| {
-        if !info.location().is_some_and(|place| place.file().contains("sled-")) {
-            hook(info);
-        }
-    }));
     let scratch = tempfile::tempdir().unwrap();
     let whole = scratch.path().join("whole");
     let expected = write_directory(&whole);
