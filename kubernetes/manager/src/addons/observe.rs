@@ -149,7 +149,11 @@ pub(crate) async fn observe(
     }
     for (id, name) in absent.iter().filter(|(id, _)| !gone.contains(*id)) {
         counts.wanted += 1;
-        let reason = format!("its agent is unreachable; start it, or run `mesoraft agents gone {id}`");
+        // Restored masters wait for an unknown agent before they say that it is unknown.
+        let reason = format!(
+            "its agent is unreachable; start it, or run `mesoraft agents gone {id}`, or `kubectl delete node {name}` if \
+             the masters do not know it"
+        );
         problems.push((Problem::Unready(reason), name));
     }
     counts.ready = counts.wanted - problems.len();
