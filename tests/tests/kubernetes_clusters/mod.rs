@@ -4,6 +4,7 @@ mod addons;
 mod clients;
 mod cold_start;
 mod day_two;
+mod disasters;
 mod failover;
 mod failures;
 mod installed;

@@ -60,6 +60,7 @@ const BLOCKS: &[(&str, &str, usize, Coverage)] = &[
     ("damage.md", "Two histories", 1, Run(Test::Damage)),
     ("damage.md", "A majority is damaged", 1, Run(Test::Damage)),
     ("damage.md", "An entry crashes every master", 1, Run(Test::Damage)),
+    ("disaster-recovery.md", "Steps", 6, Exempt("needs Kubernetes; kubernetes_clusters::disasters runs it")),
     ("finding-the-leader.md", "Load balancers and tunnels", 1, Run(Test::LoadBalancer)),
     ("finding-the-leader.md", "ZooKeeper clients", 1, Run(Test::ZooKeeper)),
     ("masters.md", "Where to run commands", 1, Run(Test::MasterRestarts)),

@@ -76,7 +76,11 @@ const PROGRAMS: &[(&str, Install, Tests)] = &[
     (
         "MESORAFT_SINGULARITY",
         singularity::install,
-        &["relays::installed::", "singularity::"],
+        &[
+            "kubernetes_clusters::disasters::the_key_",
+            "relays::installed::",
+            "singularity::",
+        ],
     ),
     (
         "MESORAFT_TOIL_PYTHON",
@@ -135,6 +139,7 @@ const COMPILED_KUBERNETES: Tests = &[
 const ADDONS: Tests = &[
     "install::soak_",
     "kubernetes_clusters::",
+    "!kubernetes_clusters::disasters::",
     "!kubernetes_clusters::failover::",
     "!kubernetes_clusters::installed::",
     "!kubernetes_clusters::runbook::soak_each_",

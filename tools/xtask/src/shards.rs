@@ -39,6 +39,7 @@ const SHARDS: [&[&str]; 8] = [
     &[
         "clients::toil::",
         "cluster::zk_commands::",
+        "kubernetes_clusters::disasters::",
         "relays::",
         "singularity::",
         "zookeeper_clients::",
