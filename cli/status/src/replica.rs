@@ -217,6 +217,11 @@ impl Replica {
         self.role == "leader" && self.error.is_none()
     }
 
+    /// Whether it waits for the rest of a restore or an import. Until then, a request for its state only times out.
+    pub(super) fn serves_nothing(&self) -> bool {
+        self.notices.iter().any(|it| it.contains("so nothing is served"))
+    }
+
     /// Whether it was asked and gave no answer.
     pub(super) fn is_absent(&self) -> bool {
         self.role == "absent" && self.node_id == 0

@@ -122,6 +122,7 @@ fn a_part_of_a_backup_is_neither_served_nor_saved_and_one_master_with_the_file_f
     }
     let output = reported(&cluster, "To finish it, restart a master with --initial_state")?;
     ensure!(!output.contains("restored"), "{output}");
+    ensure!(output.contains("the leader serves nothing yet"), "{output}");
     ensure_nothing_is_served(&cluster)?;
     ensure!(Session::open(cluster.zk_port(0)).is_err());
     ensure!(!fs::exists(format!("{folder}/backups"))?);
