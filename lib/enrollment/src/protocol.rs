@@ -178,7 +178,7 @@ pub struct Trust {
     pub masters: Vec<String>,
     /// The leader's clock.
     pub now: u64,
-    /// Tells the cluster from its restores, which have the same authority: its id, then that of the cluster that it has replaced.
+    /// Tells the cluster from its restores, which have the same authority: its id, then those of the clusters that it has replaced.
     /// Empty from release 0.6.0.
     #[serde(default)]
     pub lineage: Vec<String>,

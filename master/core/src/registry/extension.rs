@@ -23,16 +23,16 @@ pub(crate) enum Entity {
 /// Each field is set only once the cluster has its feature. Tags are never reused, and no field is a hash map.
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct Extension {
+    /// Of the cluster: how the ids of those begin that it descends from by restores, the latest first. Since
+    /// [`UNIQUE_IDS`](crate::version::UNIQUE_IDS).
+    #[prost(string, repeated, tag = "1")]
+    pub(crate) ancestors: Vec<String>,
     /// Of an agent: the master that admitted it. Since [`REHEARSAL`](crate::version::REHEARSAL).
     #[cfg(debug_assertions)]
     #[prost(uint64, optional, tag = "1000")]
     pub(crate) admitted_by: Option<u64>,
 }
 
-#[cfg_attr(
-    not(debug_assertions),
-    allow(dead_code, reason = "no released feature has a field yet")
-)]
 impl Registry {
     /// `None` if no field is set.
     pub(crate) fn extension(&self, entity: &Entity) -> Option<&Extension> {

@@ -3,24 +3,42 @@
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::registry::Registry;
+use crate::registry::extension::Entity;
 use crate::version::UNIQUE_IDS;
 
 const UUID_CHARACTERS: usize = 36;
 /// The first two groups of a cluster's id, with which all its ids begin. Anybody may know them; the rest would reveal the ids
 /// of releases up to 0.6.0.
 const PREFIX_CHARACTERS: usize = 13;
+/// Every response to `/redirect` names them.
+const ANCESTORS_MAX: usize = 8;
 
 pub(super) fn prefix(cluster_id: &str) -> &str {
     cluster_id.get(..PREFIX_CHARACTERS).unwrap_or(cluster_id)
 }
 
 impl Registry {
-    /// How the ids of this cluster begin, and after a restore also those of the cluster in the backup. Empty before the first
-    /// leader.
+    /// How the ids of this cluster begin, and after a restore also those of the cluster in the backup and of its ancestors. Empty
+    /// before the first leader.
     pub fn lineage(&self) -> impl Iterator<Item = String> + '_ {
         let replaced = self.restoration().and_then(|it| it.cluster_id.as_deref());
-        let ids = [self.cluster().id.as_deref(), replaced].into_iter().map_while(|id| id);
+        let earlier = (self.extension(&Entity::Cluster).into_iter()).flat_map(|it| it.ancestors.iter().skip(1));
+        let ids = [self.cluster().id.as_deref(), replaced].into_iter();
+        let ids = ids.chain(earlier.map(|id| Some(id.as_str()))).map_while(|id| id);
         ids.map(|id| prefix(id).to_owned())
+    }
+
+    /// A client that has missed this restore must still recognize the next one, whose backup lacks the [`Restoration`].
+    ///
+    /// [`Restoration`]: crate::registry::Restoration
+    pub(super) fn remember_ancestor(&mut self) {
+        let replaced = self.restoration().and_then(|it| it.cluster_id.clone());
+        if let Some(id) = replaced.filter(|_| self.has(UNIQUE_IDS)) {
+            self.extend(Entity::Cluster, |extension| {
+                extension.ancestors.insert(0, prefix(&id).to_owned());
+                extension.ancestors.truncate(ANCESTORS_MAX);
+            });
+        }
     }
 
     /// `UUID-suffix`, as in Apache Mesos.

@@ -36,6 +36,7 @@ impl Registry {
         }
         if command.is_last {
             self.zookeeper.finish_restore((changes.now.0 / 1_000).cast_signed());
+            self.remember_ancestor();
         }
         let restoration = self.restoration().cloned().unwrap_or_default();
         self.put_restoration(Restoration {

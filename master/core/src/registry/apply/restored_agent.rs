@@ -57,6 +57,11 @@ impl Registry {
     }
 
     fn settle_outdated(&mut self, task: &Task, reported: Option<&mut Option<Arc<KillRequest>>>, changes: &mut Changes) {
+        let ended_as = |state| Verdict {
+            state,
+            reason: Reason::AgentReregistered,
+            message: "The task ended after the snapshot was taken with which the cluster began",
+        };
         match reported {
             Some(kill) => kill.clone_from(&task.kill),
             None if task.is_terminal() => {
@@ -66,15 +71,11 @@ impl Registry {
                     ..task.clone()
                 });
             }
-            // Its final state is unknown, and any other would contradict what its framework has acknowledged.
-            None if self.has(EXACT_RESTORATION) => {}
+            // Its final state is unknown, and any other would contradict what its framework has acknowledged. Only the
+            // subscribers of the event stream are told, for whom it would otherwise run for ever.
+            None if self.has(EXACT_RESTORATION) => drop(changes.conclude(task, ended_as(TaskState::TaskUnknown))),
             None => {
-                let verdict = Verdict {
-                    state: TaskState::TaskGone,
-                    reason: Reason::AgentReregistered,
-                    message: "The task ended after the snapshot was taken with which the cluster began",
-                };
-                let (ended, _) = changes.conclude(task, verdict);
+                let (ended, _) = changes.conclude(task, ended_as(TaskState::TaskGone));
                 self.complete(ended);
             }
         }

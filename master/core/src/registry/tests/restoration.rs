@@ -11,6 +11,7 @@ use crate::command::{
     ReregisterAgent, RestoreState, ReturnsFrom, StartMaintenance, SubscribeFramework, UpdateMaintenanceSchedule,
 };
 use crate::encoded::Encoded;
+use crate::event::Event;
 use crate::fixture::{
     Fixture, agent_facts, dynamic, framework_info, launch, machine, raise_version, reserve, schedule, task_info,
     understanding, uuid_of,
@@ -20,7 +21,7 @@ use crate::machine::{Applied, Outcome};
 use crate::outcome::Rejection;
 use crate::registry::{Position, Registry, Restoration, RestorationParts};
 use crate::timestamp::Timestamp;
-use crate::version::EXACT_RESTORATION;
+use crate::version::{EXACT_RESTORATION, UNIQUE_IDS};
 
 /// The parts of a snapshot of `registry`, each with a few records.
 fn parts(registry: &Registry) -> Vec<RestoreState> {
@@ -51,11 +52,15 @@ pub(crate) fn restored(former: &Fixture) -> Fixture {
 }
 
 fn lead(fixture: &mut Fixture) {
+    lead_as(fixture, "d");
+}
+
+fn lead_as(fixture: &mut Fixture, cluster_id: &str) {
     fixture.apply(AnnounceLeader {
         node_id: 1,
         term: 1,
         master: Encoded::new(&MasterInfo::default()),
-        cluster_id: "d".to_owned(),
+        cluster_id: cluster_id.to_owned(),
     });
 }
 
@@ -364,7 +369,11 @@ fn a_task_that_ended_after_the_snapshot_is_not_listed_unless_an_older_log_is_rep
     ] {
         let mut fixture = restored(&former);
         fixture.apply(raise_version(version));
-        assert_eq!(told(&back(&mut fixture, &agent, agent_facts(0), Vec::new())), []);
+        let applied = back(&mut fixture, &agent, agent_facts(0), Vec::new());
+        assert_eq!(told(&applied), []);
+        let last = listed.unwrap_or(TaskState::TaskUnknown);
+        let is_end = |event: &Event| matches!(event, Event::TaskUpdated { state, .. } if *state == last);
+        assert!(applied.events.iter().any(is_end), "{:?}", applied.events);
         assert_eq!(fixture.registry.tasks().count(), 0);
         assert_eq!(
             fixture
@@ -374,4 +383,21 @@ fn a_task_that_ended_after_the_snapshot_is_not_listed_unless_an_older_log_is_rep
             listed
         );
     }
+}
+
+#[test]
+fn the_restore_of_a_restore_names_all_its_ancestors() {
+    let mut fixture = Fixture::new();
+    let first = Vec::from_iter(fixture.registry.lineage());
+    for id in ["second", "third"] {
+        let parts = parts(&fixture.registry);
+        fixture.registry = Registry::default();
+        fixture.apply(raise_version(UNIQUE_IDS.since));
+        parts.into_iter().for_each(|part| drop(fixture.apply(part)));
+        lead_as(&mut fixture, id);
+    }
+    assert_eq!(
+        Vec::from_iter(fixture.registry.lineage()),
+        ["third", "second", &first[0]]
+    );
 }

@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use master_core::command::{AdmitAgent, AgentFacts, AnnounceLeader};
 use master_core::machine::{Command, CommandKind};
+use master_core::registry::{Restoration, RestorationParts};
 use master_core::{Encoded, Position, Registry, Timestamp};
 use proto::v1::{self, AgentInfo};
 
@@ -96,5 +97,27 @@ async fn agents_that_did_not_see_leadership_leave_and_return_are_asked_to_come_b
         assert!(!agent.ping().await);
         assert!(agent.received.try_recv().is_err(), "nothing else was sent");
     }
+    master.shutdown(false).await;
+}
+
+#[tokio::test]
+async fn a_restore_does_not_ask_the_agents_of_its_backup() {
+    let agent = Listening::start().await;
+    let mut backup = Vec::new();
+    registry(&[&agent.pid]).0.write_to(&mut backup).unwrap();
+    let (mut input, mut restored, mut index) = (&backup[..], Registry::default(), 0);
+    let mut parts = RestorationParts::new(&mut input, Restoration::default()).unwrap();
+    while let Some(part) = parts.next_part().unwrap() {
+        index += 1;
+        let command = Command::new(Timestamp(index), CommandKind::RestoreState(part));
+        restored.apply_command(Position { term: 1, index }, &command);
+    }
+    assert_eq!(restored.agents().count(), 1);
+
+    let master = master().await;
+    let mut first = leadership(master.context(), 1, &restored);
+    first.run_timers(first.tenure.started() + FIRST_NUDGE);
+    assert_eq!(master.counters()["master/slaves_nudged"], 0);
+    drop(first);
     master.shutdown(false).await;
 }
