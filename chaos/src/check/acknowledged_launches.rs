@@ -68,7 +68,7 @@ pub(super) fn examine(facts: &Facts<'_>) -> Findings {
     let committed = committed(facts);
     let launches = launches(facts);
     let losses = Losses::of(facts);
-    let ended = judge_losses(facts, &committed, &losses, &mut findings);
+    let ended = judge_losses(facts, &committed, &launches, &losses, &mut findings);
     for read in reads(facts).filter(|read| read.state.is_empty()) {
         let Some((_, line)) = committed.get(&read.task).filter(|(at, _)| *at < read.call.called) else {
             continue;
@@ -106,6 +106,7 @@ pub(super) fn examine(facts: &Facts<'_>) -> Findings {
 fn judge_losses<'a>(
     facts: &Facts<'a>,
     committed: &BTreeMap<TaskKey<'a>, Committed>,
+    launches: &BTreeMap<TaskKey<'a>, Vec<At<'a, Call>>>,
     losses: &Losses<'a>,
     findings: &mut Findings,
 ) -> BTreeMap<TaskKey<'a>, Micros> {
@@ -119,9 +120,14 @@ fn judge_losses<'a>(
             end(report.task, report.call.called);
         }
     }
+    // A kill names the agent, so the masters say of a task that they do not have yet that it is gone.
+    let mut overtaken = BTreeSet::new();
     for call in &facts.calls {
         if let Operation::Kill { framework, task } = &call.is.operation {
-            end((framework, task), call.is.called);
+            let task = (framework.as_str(), task.as_str());
+            end(task, call.is.called);
+            let mut launches = launches.get(&task).into_iter().flatten();
+            overtaken.extend(launches.any(|it| call.is.called <= it.is.latest()).then_some(task));
         }
     }
     // A reconciliation that overtakes the launch may arrive after others have seen the task, but not after its updates.
@@ -134,7 +140,8 @@ fn judge_losses<'a>(
         if class(it.state) == Some(Class::Final) {
             end(it.task, it.time.end);
         }
-        let is_early = it.state == "TASK_UNKNOWN" && updated.get(&it.task).is_none_or(|at| *at > it.time.end);
+        let is_denial = it.state == "TASK_UNKNOWN" || overtaken.contains(&it.task);
+        let is_early = is_denial && updated.get(&it.task).is_none_or(|at| *at > it.time.end);
         let Some((_, line)) = committed.get(&it.task) else {
             continue;
         };
@@ -256,6 +263,7 @@ impl<'a> Subscriptions<'a> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::check::Finding;
     use crate::check::fixture::{Story, held, violated};
     use crate::history::note::Note;
     use crate::hollow::SHUT_DOWN;
@@ -353,6 +361,22 @@ mod tests {
         let mut removed = running();
         removed.write("agent-use/a", "gone");
         assert_eq!(lose(removed, "TASK_GONE_BY_OPERATOR"), Some(vec!["agent-ended"]));
+    }
+
+    #[test]
+    fn only_a_kill_that_overtakes_the_launch_may_be_answered_with_a_loss() {
+        for overtakes in [true, false] {
+            let mut story = Story::default();
+            let launch = story.launch("t", "o1");
+            if !overtakes {
+                story.ok(launch, "");
+            }
+            let (framework, task) = ("f".to_owned(), "t".to_owned());
+            story.begin("s", Operation::Kill { framework, task });
+            story.saw("s", Story::updated("t", "TASK_GONE", ""));
+            story.saw("a", received());
+            assert_eq!(matches!(story.judge(&RULE), Finding::Held { .. }), overtakes);
+        }
     }
 
     #[test]

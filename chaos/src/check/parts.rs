@@ -3,21 +3,23 @@
 //! A part ends where a rollback begins: calls that are open then become unknown. The next part begins with everything that
 //! the restored state must contain. Of the time that may be lost,
 //!
-//! * writes of registers have an unknown outcome, and reads are left out;
+//! * writes of registers have an unknown outcome and no condition, and reads are left out;
 //! * tasks that changed are left out for good, except that they must not start again;
 //! * the numbers of the log go back, so replica samples, event streams and ZooKeeper sessions count only if they begin later.
 
 use std::borrow::Cow;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use zk_client::Code;
 
 use super::facts::Facts;
+use super::liveness;
 use super::tasks::{Class, TaskKey, class, stream_subject};
 use crate::history::note::{self, Note};
 use crate::history::zookeeper::{self, Observation};
 use crate::history::{Call, Coverage, History, Micros, Operation, Outcome, Phase, Record, Rollback, Seen, Sight};
+use crate::workload::upkeep;
 
 pub(super) fn rollbacks(facts: &Facts<'_>) -> Vec<Rollback> {
     let mut rollbacks = Vec::from_iter(facts.notes().filter_map(|(_, note)| match note {
@@ -42,7 +44,9 @@ pub(crate) fn parts(history: &History) -> Vec<Cow<'_, History>> {
         let end = rollbacks.get(index + 1).map_or(Micros::MAX, |next| next.began);
         if lost.end < end {
             let mut after = After::new(&facts, lost.clone());
-            parts.push(until(edit(history.clone(), |record| after.keeps(record)), end));
+            let mut part = edit(history.clone(), |record| after.keeps(record));
+            part.records.extend(interrupted_drains(&facts, &lost));
+            parts.push(until(part, end));
         }
     }
     parts.into_iter().map(Cow::Owned).collect()
@@ -80,11 +84,37 @@ fn until(history: History, end: Micros) -> History {
     })
 }
 
+/// A restore only deactivates an agent that was draining. That is one more write, for each drain that the backup may have.
+fn interrupted_drains(facts: &Facts<'_>, lost: &Range<Micros>) -> Vec<Record> {
+    let mut drains = BTreeMap::new();
+    let calls = facts.calls.iter().map(|call| call.is);
+    for call in calls.filter(|it| it.called <= lost.end && !it.is_refused()) {
+        let Operation::Write { object, value } = &call.operation else {
+            continue;
+        };
+        if value.starts_with(upkeep::DRAINED) {
+            drains.insert(object.clone(), call.clone());
+        } else if call.latest() < lost.start {
+            drains.remove(object);
+        }
+    }
+    let deactivation = |(object, mut call): (String, Call)| {
+        let value = upkeep::DEACTIVATED.to_owned();
+        (call.called, call.operation) = (lost.end, Operation::Write { object, value });
+        forget_outcome(&mut call);
+        Record::Call(call)
+    };
+    drains.into_iter().map(deactivation).collect()
+}
+
 /// The filter for the part after the time `lost`.
 struct After<'a> {
     lost: Range<Micros>,
     changed: BTreeSet<TaskKey<'a>>,
-    /// The first write of the restored cluster. A restore waits for all its members, so no bound applies before it.
+    /// The calls that may be lost. As compare-and-sets they would form chains, each of which the search has to try.
+    calls: BTreeSet<u64>,
+    /// The probe's first write to the restored cluster. A restore waits for all its members, and clients follow it only after a
+    /// time, so no bound applies before it.
     resumed: Option<Micros>,
     /// Observers that have begun a stream or a session since.
     fresh: BTreeSet<String>,
@@ -92,10 +122,11 @@ struct After<'a> {
 
 impl<'a> After<'a> {
     fn new(facts: &Facts<'a>, lost: Range<Micros>) -> After<'a> {
-        let mut changed = BTreeSet::new();
+        let (mut changed, mut calls) = (BTreeSet::new(), BTreeSet::new());
         let overlaps = |call: &Call| call.called <= lost.end && call.latest() >= lost.start;
         for call in facts.calls.iter().filter(|it| it.is.is_write() && overlaps(it.is)) {
             changed.extend(tasks_of(&call.is.operation));
+            calls.insert(call.is.id);
         }
         for (_, seen, sight) in facts.sights() {
             let is_news = match sight {
@@ -108,12 +139,13 @@ impl<'a> After<'a> {
                 changed.extend(task_of(sight));
             }
         }
-        let writes = facts.calls.iter().map(|call| call.is);
-        let writes = writes.filter(|it| it.called > lost.end && it.is_write() && it.is_acknowledged());
+        let writes = liveness::acknowledged(facts).into_iter().map(|call| call.is);
+        let writes = writes.filter(|it| it.called > lost.end);
         After {
             resumed: writes.map(Call::latest).min(),
             lost,
             changed,
+            calls,
             fresh: BTreeSet::new(),
         }
     }
@@ -147,7 +179,9 @@ impl<'a> After<'a> {
 
     fn keeps_sight(&mut self, seen: &Seen) -> bool {
         let begins = match &seen.what {
-            Sight::StreamEvent { event, .. } if event == note::EVENT => return true,
+            Sight::StreamEvent { event, .. } if event == note::EVENT => {
+                return !matches!(Note::of(&seen.what), Some(Note::Expects { call, .. }) if self.calls.contains(&call));
+            }
             Sight::StreamEvent { event, state, .. } if event == zookeeper::EVENT => match serde_json::from_str(state) {
                 // The backup may be older than the workload's nodes.
                 Ok(Observation::Unexpected(code)) if code == Code::NO_NODE.to_string() => return false,
@@ -243,6 +277,39 @@ mod tests {
             violated(&forgetful),
             ["acknowledged-launches-kept", "linearizable-tasks"]
         );
+    }
+
+    #[test]
+    fn a_long_chain_of_lost_compare_and_sets_is_decided() {
+        let swap = |story: &mut Story, from: String, to: String| {
+            let call = story.write("r", &to);
+            story.saw("harness", Note::Expects { call, value: from }.to_sight());
+            call
+        };
+        let mut story = restored(|story| {
+            for number in 0..40 {
+                write(story, &format!("a{number}"));
+                let call = swap(story, format!("a{number}"), format!("b{number}"));
+                story.ok(call, "");
+            }
+        });
+        let rejected = swap(&mut story, "other".into(), "new".into());
+        story.refused(rejected);
+        story.read("r", "overwritten");
+        assert_eq!(violated(&story), REGISTERS);
+    }
+
+    #[test]
+    fn a_restore_only_deactivates_an_agent_that_was_draining() {
+        for (last, expected) in [("drained within 1 s", &[][..]), ("", &REGISTERS)] {
+            let mut story = Story::default();
+            write(&mut story, "drained within 2 s");
+            write(&mut story, last);
+            story.now += 1;
+            story.record(Rollback::new(story.now, story.now, story.now).into());
+            story.read("r", upkeep::DEACTIVATED);
+            assert_eq!(violated(&story), expected);
+        }
     }
 
     #[test]

@@ -24,7 +24,7 @@ mod sights;
 mod tasks;
 #[cfg(test)]
 mod tests;
-mod upkeep;
+pub(crate) mod upkeep;
 mod volumes;
 mod zookeeper;
 

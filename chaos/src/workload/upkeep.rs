@@ -32,6 +32,9 @@ const AWAY_MAX: Duration = Duration::from_secs(5);
 const RETURN_LIMIT: Duration = Duration::from_secs(60);
 /// How a master refuses to let an agent be used again that is not empty yet.
 const STILL_DRAINING: &str = "DRAINING";
+/// A value of an agent's register, and the beginning of others.
+pub(crate) const DEACTIVATED: &str = "deactivated";
+pub(crate) const DRAINED: &str = "drained";
 /// The register of the schedule.
 const MAINTENANCE: &str = "maintenance";
 
@@ -109,13 +112,13 @@ fn use_of(agent: &Agent) -> String {
             let grace = drain.config.max_grace_period.unwrap_or_default();
             drained(Duration::from_nanos(u64::try_from(grace.nanoseconds).unwrap_or(0)))
         }
-        None if agent.deactivated() => "deactivated".to_owned(),
+        None if agent.deactivated() => DEACTIVATED.to_owned(),
         None => String::new(),
     }
 }
 
 fn drained(grace: Duration) -> String {
-    format!("drained within {} s", grace.as_secs())
+    format!("{DRAINED} within {} s", grace.as_secs())
 }
 
 impl Client {
@@ -174,7 +177,7 @@ impl Client {
         let outcome = match turn {
             Turn::Deactivate => {
                 let call = self.operator.deactivate_agent(id());
-                self.write(&object, "deactivated", call).await
+                self.write(&object, DEACTIVATED, call).await
             }
             Turn::Drain | Turn::DrainForGood => {
                 let for_good = matches!(turn, Turn::DrainForGood);
