@@ -171,7 +171,7 @@ impl Membership {
         };
         if let Some(own) = self.current.as_ref().or(self.lineage.last()).cloned() {
             if self.lineage.contains(&theirs) {
-                if self.current.is_some() && own != theirs {
+                if self.current.is_some() && own != theirs && !planted::OperationBug::ClientReturns.is_injected() {
                     return Err(Stranger::Replaced { theirs, own });
                 }
             } else if statement.lineage.iter().any(|id| self.lineage.contains(id)) {

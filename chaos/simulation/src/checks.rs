@@ -68,6 +68,8 @@ pub(crate) struct Checks {
     pub(crate) quorum: quorum::Quorum,
     pub(crate) version: version::Version,
     status: status::Inquiries,
+    /// When the members have last returned to one log.
+    fork_ended_at: u64,
     canary: Option<canary::Canary>,
 }
 
@@ -79,6 +81,7 @@ impl Checks {
             quorum: quorum::Quorum::default(),
             version: version::Version::new(plan),
             status: status::Inquiries::default(),
+            fork_ended_at: 0,
             canary: None,
         }
     }
@@ -108,6 +111,7 @@ impl Run {
     /// Begins and ends the excuses that decide which part of the history is checked.
     pub(crate) fn follow_clusters(&mut self) {
         self.follow_strangers();
+        self.follow_fork();
         self.check_restore_is_whole();
     }
 

@@ -151,6 +151,8 @@ pub(crate) struct Machine {
     pub(crate) disk_fails_until: Option<u64>,
     pub(crate) reached: Reached,
     pub(crate) rollback: Option<Rollback>,
+    /// The earliest time to which its files have ever gone back.
+    pub(crate) went_back_to: u64,
     /// When its last process ended.
     pub(crate) stopped_at: u64,
     /// When the operator has started or promoted it as a further voter.
@@ -292,6 +294,7 @@ pub(crate) fn machines(plan: &Plan, net: &Net) -> Result<Vec<Machine>> {
             disk_fails_until: None,
             reached: Reached::default(),
             rollback: None,
+            went_back_to: u64::MAX,
             stopped_at: 0,
             wants_vote_since: None,
             kept: BTreeSet::new(),

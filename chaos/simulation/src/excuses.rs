@@ -67,16 +67,16 @@ macro_rules! excuses {
 excuses! {
     OLDER_IMAGE = "older-image",
         "Until then it can help to elect a leader that lacks acknowledged writes.",
-        ONE_LOG, "the cluster", "from the election of a leader that may lack what the image has forgotten";
+        ONE_LOG, "the cluster", "from the election of a leader that may lack what the image has forgotten, until all members agree";
     TORN_WRITE = "damage-like-a-torn-write",
         "After a power loss, damage to the last second of the log looks like a torn write",
-        ONE_LOG, "the cluster", "from the election of a leader that may lack what the damaged master has forgotten";
+        ONE_LOG, "the cluster", "from the election of a leader that may lack the damaged writes, until all members agree";
     LONE_IMAGE = "image-that-leads-alone",
         "An image from when a master was alone needs no other vote.",
-        ONE_LOG, "the cluster", "from when it leads beside other members";
+        ONE_LOG, "the cluster", "from when it leads beside other members, until all members agree";
     NEW_DIRECTORY = "damage-like-a-new-directory",
         "A log that is cut back to its start looks new if the file `reached` is zeroed too.",
-        ONE_LOG, "the cluster", "from when the only voter leads with a shorter log";
+        ONE_LOG, "the cluster", "from when the only voter leads with a shorter log, until all members agree";
     ONLY_MASTER = "image-of-the-only-master",
         "A cluster of one master goes back to the time of its image.",
         &[HISTORY, LIFECYCLE], "what changed after the image was taken", "the moment of the rollback";
@@ -128,7 +128,7 @@ excuses! {
         &[LIVENESS], "the cluster", "while none does";
     _UNSUPPORTED = "unsupported-conditions",
         "with round trips up to 300 ms and syncs up to 500 ms, and clients reach the leader",
-        &[LIVENESS], "the cluster", "while a fault exceeds that, and during partial failures, pauses of the autopilot and restores";
+        &[LIVENESS], "the cluster", "while a fault exceeds that everywhere or beside a paused autopilot, and in partial failures";
 }
 
 /// A time in which clients may have seen another state than the cluster's latest.
@@ -194,9 +194,10 @@ impl Excuses {
         self.gaps.first().map(|gap| gap.began)
     }
 
-    /// Whether the members may have different logs.
-    pub(crate) fn has_forked(&self) -> bool {
-        self.covers(ONE_LEADER)
+    /// Why the members may have different logs now.
+    pub(crate) fn fork(&self) -> Option<&'static Excuse> {
+        let mut excuses = self.in_force.iter().map(|(excuse, _)| *excuse);
+        excuses.find(|excuse| excuse.checks == ONE_LOG)
     }
 
     /// Whether a check would be suspended now. This is no use of an excuse.

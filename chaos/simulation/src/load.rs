@@ -1,15 +1,17 @@
 //! What uses the cluster during a run: hollow agents, and the workloads of `chaos::workload`.
 
+use std::net::SocketAddrV4;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use anyhow::{Result, bail};
 use chaos::history::Recorder;
 use chaos::hollow::Fleet;
 use chaos::workload::{Options, Running, Workload, World, ZkOptions, ZkWorkload, fleet};
-use client::MasterList;
+use client::{LeaderFinder, MasterList};
 use seams::Seams;
+use tokio::sync::oneshot;
 
-use crate::cluster::{ZK_PORT, ZK_SESSION_TIMEOUT, millis};
+use crate::cluster::{HTTP_PORT, ZK_PORT, ZK_SESSION_TIMEOUT, millis};
 use crate::coverage::Counters;
 use crate::imported;
 use crate::network::{HostId, address_of};
@@ -87,6 +89,22 @@ impl Load {
 
     fn state(&self) -> std::sync::MutexGuard<'_, State> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Whether the workloads and the hollow agents know the voters, and this host is none of them.
+    pub(crate) fn ignores(&self, host: HostId) -> bool {
+        (self.world.masters).is_stranger(SocketAddrV4::new(address_of(host), HTTP_PORT))
+    }
+
+    /// Completes when a client like those of the workloads has found a leader.
+    pub(crate) fn find_leader(&self, scheduler: &Scheduler) -> Result<oneshot::Receiver<String>> {
+        let finder = LeaderFinder::new(&self.world.masters, self.world.seams.clone());
+        let (found, leader) = oneshot::channel();
+        scheduler.spawn(
+            self.hosts.clients,
+            async move { drop(found.send(finder.find(None).await)) },
+        )?;
+        Ok(leader)
     }
 
     /// Begins.

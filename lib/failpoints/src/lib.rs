@@ -186,6 +186,7 @@ bugs! {
     HastyPromotion = "promote-beside-dead-voter", "a promotion raises the quorum while a voter is down";
     BlindTransfer = "transfer-to-dead-voter", "the leadership is transferred to a voter that is down";
     LearnerNeedsJoin = "learner-needs-join", "an emptied spare or learner returns only through the addresses in its --join";
+    ClientReturns = "client-leaves-restore", "a client that has followed a restore returns to the replaced cluster";
 }
 
 impl OperationBug {

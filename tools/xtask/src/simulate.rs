@@ -12,10 +12,8 @@ use crate::shell;
 const PROFILE: &str = "simulation";
 /// Always the same seeds, so that a failure is one of the change; fewer on a slow machine, and more if a guarantee needs them.
 const SEEDS: &[&str] = &["--seed=1", "--seeds=60", "--minutes=3", "--exercise-all"];
-/// Seeds that have found faults of the product. A change of the plans gives them other meanings.
-const REGRESSIONS: &[u64] = &[
-    693, 1319, 2588, 3870, 5556, 7835, 10531, 15518, 15546, 23081, 37867, 40632,
-];
+/// Seeds that have found faults of the product or a checker. A change of the plans gives them other meanings.
+const REGRESSIONS: &[u64] = &[426, 548, 569, 753];
 /// Planted bugs that few seeds find, and how many seeds they get. The simulator knows the faults for those of a guarantee.
 const CHEAP_BUGS: &[&str] = &[
     "purge-too-much",
@@ -73,14 +71,14 @@ const BUGS_OF_FAULTS: &[(&str, &str)] = &[
     ("repair-no-fence", "--faults=unmounted-volume,partition"),
     ("repair-fills-by-index", "--faults=damaged-entries,partition --seed=194"),
     ("repair-needs-leader", "--faults=damaged-entries,snapshot,reset"),
-    (
-        "repair-hashes-ignored",
-        "--faults=flipped-memory,reset,transfer,clock-skew,clock-jump",
-    ),
+    ("repair-hashes-ignored", "--faults=flipped-memory,reset"),
     ("old-offer-honoured", "--faults=kill,transfer"),
     ("agent-kill-ignored", "--seed=1010"),
     ("partial-no-forwarding", "--seed=224"),
     ("partial-small-probes", "--seed=1979"),
+    ("repair-limits-restarts", "--faults=flipped-memory,snapshot"),
+    ("learner-needs-join", "--faults=replace-all-masters,wipe"),
+    ("client-leaves-restore", "--faults=forgotten-process"),
 ];
 /// What the simulator can do by name; anything else is meant for `many`.
 const COMMANDS: [&str; 4] = ["run", "many", "planted", "summary"];

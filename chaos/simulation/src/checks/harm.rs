@@ -24,7 +24,7 @@ pub(crate) struct Harm {
     pub(crate) severity: Severity,
     pub(crate) at: u64,
     /// The end of the longest log at that time.
-    last_log: Option<u64>,
+    pub(crate) last_log: Option<u64>,
     /// The last entry that this master knew to be committed.
     committed: Option<u64>,
     /// The master must not take part without a repair.

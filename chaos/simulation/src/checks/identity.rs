@@ -97,7 +97,7 @@ impl Run {
                 self.faults.links_clear_since == 0 || self.faults.links_clear_since + CONNECT_TIME < process.started_at;
             // A second cluster that already exists ends only when the first has a leader.
             let excuses = &self.oracle.excuses;
-            let is_new = is_alone || !(excuses.has_begun(SECOND_CLUSTER) || excuses.has_forked());
+            let is_new = is_alone || !(excuses.has_begun(SECOND_CLUSTER) || excuses.fork().is_some());
             let caller = self
                 .machines
                 .iter()

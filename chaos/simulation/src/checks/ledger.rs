@@ -146,7 +146,7 @@ impl Ledger {
 }
 
 impl Run {
-    /// Writes to every member that claims to lead, more often while the faults change, and notes what each disk holds.
+    /// Writes to every master that claims to lead, more often while the faults change, and notes what each disk holds.
     pub(super) fn keep_ledger(&mut self) -> Result<()> {
         let now = now_micros();
         if now < self.checks.ledger.next_write {
@@ -154,14 +154,16 @@ impl Run {
         }
         let is_calm = self.faults.changed_at + 4 * SECOND < now;
         self.checks.ledger.next_write = now + if is_calm { SECOND } else { 200 * MILLISECOND };
-        for host in self.members() {
+        for host in self.known_masters() {
             if self.machines[host].leads() {
                 let is_current = self.checks.identity.is_current(&self.machines[host]);
                 let write = self.checks.ledger.write(host, is_current);
                 self.observe(write)?;
             }
+        }
+        for host in self.members() {
             self.read_ledger(host);
-            if self.oracle.excuses.has_forked() {
+            if self.oracle.excuses.fork().is_some() {
                 self.compare_copies(host);
             }
         }
@@ -199,6 +201,12 @@ impl Run {
             let mut others = self.machines.iter().filter(|it| it.is_member && it.status.term <= term);
             ledger.has_lost_write |= others.any(|it| !it.kept.is_subset(&served));
         }
+    }
+
+    /// Whether this master serves every write whose commit a member has recorded.
+    pub(super) fn has_all_copies(&self, host: HostId) -> bool {
+        let mut members = self.machines.iter().filter(|it| it.is_member);
+        served_by(&self.machines[host]).is_some_and(|served| members.all(|it| it.kept.is_subset(&served)))
     }
 
     /// A member has what its disk once had, or another member does. One that does not serve has what it served last.

@@ -6,7 +6,7 @@ use chaos::history::{Call, History, Operation, Record, Seen, Sight};
 use master_core::version::SUPPORTED;
 
 use super::{IDS_UNIQUE, RESTORE_FINAL, RESTORE_WHOLE};
-use crate::excuses::RESTORE;
+use crate::excuses::{RESTORE, SECOND_CLUSTER};
 use crate::run::Run;
 
 /// The cluster version that the guarantee assumes.
@@ -36,6 +36,22 @@ impl Run {
         let yielded = retired.find(|it| it.is_member && it.master().is_some() && identity.has_marker(it));
         let what = yielded.map(|it| format!("node {} has returned to the replaced cluster", it.node()));
         self.verdict_if(is_challenged, RESTORE_FINAL, what);
+        self.check_clients_stay(is_challenged);
+    }
+
+    fn check_clients_stay(&mut self, is_challenged: bool) {
+        // A client that has met a cluster in place of the restore knows neither of the two any more.
+        if !self.has_old_masters() || self.oracle.excuses.has_begun(SECOND_CLUSTER) {
+            return;
+        }
+        let restore = &mut self.faults.restore;
+        let followed = restore.old.iter().copied().find(|host| !self.load.ignores(*host));
+        restore.is_followed |= followed.is_none();
+        if restore.is_followed {
+            self.counters.add("restore/clients-challenged", is_challenged.into());
+            let what = followed.map(|host| format!("the clients have returned to {}", self.net.name(host)));
+            self.verdict_if(is_challenged, RESTORE_FINAL, what);
+        }
     }
 
     pub(crate) fn check_ids(&mut self, history: &History) {

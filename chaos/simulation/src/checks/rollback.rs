@@ -19,7 +19,7 @@ const STATUS_AGE: u64 = 100 * MILLISECOND;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Reached {
     term: u64,
-    last_log: Option<u64>,
+    pub(crate) last_log: Option<u64>,
     committed_term: u64,
 }
 
@@ -49,8 +49,9 @@ pub(crate) struct Rollback {
 }
 
 impl Machine {
-    /// Its files may have less than it has had, and look intact.
-    pub(crate) fn go_back(&mut self, excuse: &'static Excuse) -> &mut Rollback {
+    /// Its files may lack what it has received since `time`, and look intact.
+    pub(crate) fn go_back(&mut self, excuse: &'static Excuse, time: u64) -> &mut Rollback {
+        self.went_back_to = self.went_back_to.min(time);
         let starts = self.rollback.as_ref().map_or(self.starts, |it| it.starts);
         self.rollback.insert(Rollback {
             excuse,
@@ -70,11 +71,53 @@ impl Run {
         }
     }
 
+    /// What was acknowledged before this time is on a majority, whatever has gone back.
+    fn kept_until(&self) -> u64 {
+        let times = self.machines.iter().map(|it| it.went_back_to);
+        times.fold(now_micros(), u64::min)
+    }
+
     /// The members may have different logs from now on.
-    pub(super) fn fork(&mut self, excuse: &'static Excuse) {
-        if !self.oracle.excuses.has_forked() {
-            (self.oracle.excuses).roll_back(excuse, 0, now_micros().saturating_sub(STATUS_AGE));
+    pub(crate) fn fork(&mut self, excuse: &'static Excuse) {
+        let (kept_until, began) = (self.kept_until(), now_micros().saturating_sub(STATUS_AGE));
+        if self.oracle.excuses.fork().is_none() {
+            self.oracle.excuses.roll_back(excuse, kept_until.min(began), began);
         }
+    }
+
+    /// Whether a copy of a disk from that time may have entries that the cluster has abandoned since.
+    pub(crate) fn may_be_abandoned(&self, time: u64) -> bool {
+        (self.kept_until()..self.checks.fork_ended_at).contains(&time)
+    }
+
+    /// Ends the excuse once all members have the same state again, and no master knows of another history.
+    pub(super) fn follow_fork(&mut self) {
+        let Some((excuse, leader)) = self.oracle.excuses.fork().zip(self.leader()) else {
+            return;
+        };
+        let status = &self.machines[leader].status;
+        let agrees = |it: &Machine| {
+            let follows = (it.status.term, it.status.leader) == (status.term, status.leader);
+            !it.is_forgotten && (!it.is_member || (follows && it.rollback.is_none()))
+        };
+        let is_whole = self.machines.iter().all(agrees)
+            && self.checks.identity.is_current(&self.machines[leader])
+            && status.applied.is_some_and(|it| it.term == status.term)
+            && status.members().all(|(node, _)| self.host_of(node).is_some())
+            && self.is_complete()
+            && self.are_equal();
+        if !is_whole || !self.has_all_copies(leader) {
+            return;
+        }
+        // Further images may have been started meanwhile.
+        let kept_until = self.kept_until();
+        self.oracle.excuses.roll_back(excuse, kept_until, now_micros());
+        self.oracle.excuses.set(excuse, None, false);
+        self.oracle.forget_cluster();
+        self.checks.ledger.forget_since(kept_until);
+        self.checks.fork_ended_at = now_micros();
+        self.follow_chosen(leader);
+        self.counters.add("end/fork", 1);
     }
 
     /// Looks at a new status. `former` is the one before it, if that is of the same process.

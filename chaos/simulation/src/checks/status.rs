@@ -41,7 +41,7 @@ pub(super) struct Inquiries {
 
 impl Run {
     /// The members, and the masters that have returned after a restore.
-    fn known_masters(&self) -> Vec<HostId> {
+    pub(super) fn known_masters(&self) -> Vec<HostId> {
         [self.members(), self.faults.restore.returned()].concat()
     }
 

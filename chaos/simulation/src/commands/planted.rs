@@ -1,14 +1,14 @@
 //! `simulate planted`: the test of the tests. Seeds of each planted bug until one finds it.
 
 use anyhow::Result;
-use chaos::fault::AnyFault;
-use planted::Defect;
+use chaos::fault::{AnyFault, FaultKind};
+use planted::{Defect, OperationBug, RepairBug};
 
 use super::children::{Child, Outcome, Pool, wall_seconds};
 use super::{HARNESS, HELD, VIOLATED};
 use crate::guarantees::{self, Guarantee};
 use crate::oracle::Violation;
-use crate::plan::{Plan, kinds_or_all};
+use crate::plan::{Plan, Tempo, kinds_or_all};
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Arguments {
@@ -101,11 +101,16 @@ fn find(arguments: &Arguments, bug: Defect, guarantee: Option<&Guarantee>) -> Re
                 .trial()
                 .is_some_and(|it| it.kinds.contains(&chaos::partial::Kind::LargePackets)),
             Defect::Partial(_) => plan.trial().is_some(),
-            _ if plan.topology.agents > 0 || !is_replicated => false,
-            Defect::Repair(_) => !has_load,
-            Defect::Operation(planted::OperationBug::LearnerNeedsJoin) => {
-                !has_load && plan.topology.members() > plan.topology.voters
+            _ if plan.topology.agents > 0 => false,
+            // The same master has to be damaged four times.
+            Defect::Repair(RepairBug::LimitsRestarts) => !has_load && plan.topology.members() == 1,
+            Defect::Operation(OperationBug::LearnerNeedsJoin) => {
+                !has_load && plan.topology.members() > plan.topology.voters && wipes_after_replacement(&plan)
             }
+            _ if !is_replicated => false,
+            Defect::Repair(_) => !has_load,
+            // Clients follow a restore only after 10 s.
+            Defect::Operation(OperationBug::ClientReturns) => has_load && plan.tempo == Tempo::Lasting,
             _ if plan.is_long() => false,
             Defect::Zk(_) => !plan.zk_workloads.is_empty(),
             // Every second agent has the rules of Apache Mesos.
@@ -155,4 +160,10 @@ fn find(arguments: &Arguments, bug: Defect, guarantee: Option<&Guarantee>) -> Re
             Outcome::Broken(reason) => eprintln!("{bug}, seed {}: {reason}", child.seed),
         }
     }
+}
+
+/// Whether a directory is emptied when all masters in its `--join` may have left.
+fn wipes_after_replacement(plan: &Plan) -> bool {
+    let kinds = Vec::from_iter(plan.faults.iter().map(|fault| fault.kind));
+    plan.tempo == Tempo::Lasting && kinds == [AnyFault::ReplaceAllMasters, AnyFault::Basic(FaultKind::Wipe)]
 }

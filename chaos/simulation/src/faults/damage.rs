@@ -1,5 +1,6 @@
 //! Faults that take data from a master: from its disk or its memory.
 
+use std::collections::BTreeSet;
 use std::fs::File;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
@@ -36,18 +37,18 @@ fn has_blank_mark(store: &MemoryStore) -> bool {
     store.edit_file("log/reached".as_ref(), is_blank).unwrap_or(true)
 }
 
-/// Where the journal's last record begins, which alone says how far the log had got.
-fn last_record(journal: &[u8]) -> usize {
-    let (mut last, mut next) = (0, 0);
-    while let Some(length @ 1..) = journal
-        .get(next..)
-        .and_then(<[u8]>::first_chunk)
-        .copied()
-        .map(u32::from_le_bytes)
-    {
-        (last, next) = (next, next + 4 + length as usize);
-    }
-    last
+/// The records in both halves of the journal. The last one of each is left out: it alone may say how far the log had got.
+fn inner_records(journal: &[u8]) -> impl Iterator<Item = usize> {
+    let half_bytes = journal.len().div_ceil(2).max(1);
+    journal.chunks(half_bytes).enumerate().flat_map(move |(place, half)| {
+        let (mut last, mut next) = (0, 0);
+        while let Some(length @ 1..) =
+            (half.get(next..).and_then(<[u8]>::first_chunk)).map(|it| u32::from_le_bytes(*it))
+        {
+            (last, next) = (next, next + 4 + length as usize);
+        }
+        place * half_bytes..place * half_bytes + last
+    })
 }
 
 impl Run {
@@ -136,11 +137,11 @@ impl Run {
             machine.store.remove_file(path);
         }
         if machine.may_be_torn && path.starts_with("log") {
-            machine.go_back(TORN_WRITE);
+            machine.go_back(TORN_WRITE, 0);
         }
         let has_damaged_db = kind_of(path) == "db" || machine.harm.as_ref().is_some_and(|harm| harm.has_damaged_db);
         if has_damaged_db && machine.status.voters.len() == 1 && has_blank_mark(&machine.store) {
-            machine.go_back(NEW_DIRECTORY);
+            machine.go_back(NEW_DIRECTORY, 0);
         }
         self.counters.add(&format!("damage/{}", kind_of(path)), 1);
         let is_latent = machine.process.as_ref().is_some_and(|process| {
@@ -165,14 +166,10 @@ impl Run {
                 continue;
             };
             let flipped = store.edit_file(&journal, |content| {
-                let is_kept =
-                    |at: &usize| ledger::number_at(&content[*at..]).is_some_and(|number| kept.contains(&number));
+                let writes = inner_records(content).filter_map(|at| Some((ledger::number_at(&content[at..])?, at)));
+                let writes = BTreeSet::from_iter(writes.filter(|(number, _)| kept.contains(number)));
                 // Recent entries are those that the members may disagree about.
-                let at = (0..last_record(content))
-                    .rev()
-                    .filter(is_kept)
-                    .take(random.between(1, 4) as usize)
-                    .last()?;
+                let (_, at) = writes.into_iter().rev().take(random.between(1, 4) as usize).last()?;
                 content[at] ^= 1;
                 Some(at)
             });
@@ -222,5 +219,18 @@ impl Run {
         let flipped = self.flipped();
         flipped.iter().try_for_each(|host| self.scrub(*host))?;
         Ok(!flipped.is_empty())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn records_are_found_in_both_halves_of_the_journal() {
+        let half = [&[1, 0, 0, 0, 7][..], &[2, 0, 0, 0, 7, 7], &[0; 5]].concat();
+        let offsets = Vec::from_iter(inner_records(&half.repeat(2)));
+        assert_eq!(offsets, Vec::from_iter((0..5).chain(16..21)));
+        assert_eq!(inner_records(&[]).count(), 0);
     }
 }

@@ -57,13 +57,19 @@ impl Run {
         let is_superseded = image.incarnation < self.machines[host].incarnation;
         let (is_witnessed, is_only_member) = (!witnesses.is_empty(), self.members() == [host]);
         let harm = self.harm(host, Severity::Rollback);
+        if is_only_member {
+            harm.last_log = image.reached.last_log;
+        }
         (harm.needs_repair, harm.needs_witnesses) = (is_superseded || is_witnessed, is_witnessed && !is_superseded);
         let machine = &mut self.machines[host];
         machine.store.copy_from(&image.files);
         machine.kept = image.kept;
         if !is_only_member || !image.is_alone || machine.status.voters.len() > 1 {
-            let rollback = machine.go_back(OLDER_IMAGE);
+            let rollback = machine.go_back(OLDER_IMAGE, image.taken_at);
             (rollback.witnesses, rollback.is_superseded) = (witnesses, is_superseded);
+            if self.may_be_abandoned(image.taken_at) {
+                self.fork(OLDER_IMAGE);
+            }
         } else if std::mem::replace(&mut machine.reached, image.reached) != image.reached {
             // No other log remains, so everything is judged again from the state in the image.
             self.oracle.excuses.roll_back(ONLY_MASTER, image.taken_at, now_micros());

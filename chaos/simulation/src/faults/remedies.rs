@@ -12,7 +12,8 @@ use crate::time::{SECOND, now_micros};
 
 const TWO_CLUSTERS: &str = "belong to different clusters";
 const TWO_HISTORIES: [&str; 2] = ["the histories have diverged", "has lost committed writes"];
-const STATES_DIFFER: [&str; 2] = ["none has a majority", "their state differs"];
+/// A state that a majority outvotes has to be repaired without the operator.
+const STATES_DIFFER: &str = "none has a majority";
 
 impl Run {
     /// `status`, and what `/health` says of the masters that do not serve.
@@ -24,24 +25,23 @@ impl Run {
         report.problems.iter().any(|it| it.contains(text)) || repairs.any(|it| it.contains(text))
     }
 
-    /// The leader that `status` names, if it is one of the cluster that the operator knows.
-    fn leader_in(&self, report: &Report) -> Option<HostId> {
-        let is_known = |host: &HostId| self.checks.identity.is_current(&self.machines[*host]);
-        (self.leader().filter(is_known)).filter(|host| report.leader == Some(http_address(*host)))
+    /// The leader of the cluster that the operator knows.
+    fn known_leader(&self) -> Option<HostId> {
+        (self.leader()).filter(|host| self.checks.identity.is_current(&self.machines[*host]))
     }
 
     pub(crate) fn apply_remedies(&mut self, report: &Report) -> Result<()> {
         if self.says(report, "restart a master with --initial_state") {
             self.finish_restore()?;
         }
-        if self.says(report, TWO_CLUSTERS) && self.leader_in(report).is_some() {
+        if self.says(report, TWO_CLUSTERS) && self.known_leader().is_some() {
             self.dismiss_old_masters()?;
         }
         // The others can wait until the faults are over, so that the product has to live with their causes for a while.
         if self.faults.began.is_some() {
             return Ok(());
         }
-        let is_disputed = STATES_DIFFER.iter().any(|text| self.says(report, text));
+        let is_disputed = self.says(report, STATES_DIFFER);
         for host in self.running() {
             let machine = &self.machines[host];
             let progress = machine.process.as_ref().and_then(|it| it.repair.progress());
@@ -61,7 +61,8 @@ impl Run {
         let has_two_clusters = self.says(report, TWO_CLUSTERS);
         let is_split = has_two_clusters || TWO_HISTORIES.iter().any(|text| self.says(report, text));
         let is_busy = !self.faults.removals.is_empty() || self.is_replacing() || self.has_old_masters();
-        let Some(leader) = self.leader_in(report).filter(|_| is_split && !is_busy) else {
+        let is_named = |host: &HostId| report.leader == Some(http_address(*host));
+        let Some(leader) = self.known_leader().filter(|it| is_named(it) && is_split && !is_busy) else {
             return Ok(());
         };
         let last_log = self.machines[leader].status.last_log;

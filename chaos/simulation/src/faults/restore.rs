@@ -32,7 +32,9 @@ pub(crate) struct Restore {
     /// Its file, once the masters have been restarted without it.
     unfinished: Option<Arc<InitialState>>,
     /// The masters that were down during it, and when they returned.
-    old: Vec<HostId>,
+    pub(crate) old: Vec<HostId>,
+    /// Whether the workloads have turned from those to the restore.
+    pub(crate) is_followed: bool,
     is_return_due: bool,
     returned_at: Option<u64>,
 }
@@ -286,12 +288,7 @@ impl Run {
         );
         if let Some((host, state)) = host.zip(state.clone()) {
             self.counters.add("remedy/finish-restore", 1);
-            let machine = &mut self.machines[host];
-            machine.config.initial_state = Some(state);
-            // A restore takes the list of members in place of `--join`.
-            if !std::mem::take(&mut machine.config.join).is_empty() {
-                machine.config.initial_cluster = machine.status.voters.clone();
-            }
+            self.machines[host].config.initial_state = Some(state);
             self.ask_to_stop(host);
         }
         Ok(())

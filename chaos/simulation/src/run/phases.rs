@@ -20,8 +20,10 @@ const BEGIN_MAX: u64 = 60 * SECOND;
 pub(crate) const RECOVERY_MAX: u64 = 40 * SECOND;
 /// The same for a cluster that may have stopped for good.
 const STOPPED_AFTER: u64 = 12 * SECOND;
-/// For the operator to learn that a restore waits: `status` takes over 20 s then, and the first run may have begun too early.
-const REMEDY_WITHIN: u64 = 50 * SECOND;
+/// For the operator to finish a restore. An earlier run of `status` may first wait 20 s for a leader that has been stopped.
+const REMEDY_WITHIN: u64 = 30 * SECOND;
+/// Clients turn to a restore at other addresses after 10 s without a leader.
+const FOLLOW_WITHIN: u64 = 13 * SECOND;
 /// From a complete cluster to an acknowledged write.
 const WRITE_WITHIN: u64 = 5 * SECOND;
 
@@ -125,6 +127,13 @@ impl Run {
             self.not_live("not all members take part after the faults");
             return Ok(false);
         }
+        if self.checks.identity.was_restored() && !self.plan.workloads.is_empty() {
+            let leader = self.load.find_leader(&self.scheduler)?;
+            if !self.run_until(FOLLOW_WITHIN, |_| !leader.is_empty())? {
+                self.not_live("the clients do not follow the restore");
+                return Ok(false);
+            }
+        }
         self.phase(Phase::Healed);
         let healed = now_micros();
         if !self.run_until(WRITE_WITHIN, |run| run.checks.ledger.last_ack() > healed)? {
@@ -164,7 +173,7 @@ impl Run {
         if !self.plan.workloads.is_empty() && self.plan.has_fault(AnyFault::FlippedMemory) {
             excuses.note(FLIPPED_BIT, LIVENESS);
         }
-        let is_cut_short = excuses.has_forked() || (excuses.covers(HISTORY) && !self.plan.workloads.is_empty());
+        let is_cut_short = excuses.fork().is_some() || (excuses.covers(HISTORY) && !self.plan.workloads.is_empty());
         self.counters.add(CUT_SHORT, is_cut_short.into());
         for judgement in chaos::check::judge(history) {
             let mut verdict = judgement.verdict;
