@@ -64,7 +64,9 @@ pub(crate) fn checks() -> Result<Vec<(&'static str, Command)>> {
             checks.push((linter.name, command));
         }
     }
-    let go_files = written_in(Language::Go);
+    let mut go_files = written_in(Language::Go);
+    // A file outside our modules belongs to a downloaded one, with which its test compiles and vets it.
+    go_files.retain(|file| file.ancestors().any(|it| root.join(it).join("go.mod").exists()));
     for package in BTreeSet::from_iter(go_files.iter().filter_map(|it| it.parent())) {
         let own = go_files.iter().filter(|it| it.parent() == Some(package));
         let mut command = Command::new("sh");

@@ -1,3 +1,4 @@
+# shellcheck shell=bash
 # The vocabulary of scripts on installed servers, which have no systemd.
 
 # systemctl start|stop|restart mesoraft-SERVICE

@@ -31,7 +31,7 @@ fn build_checker(folder: &Path) -> Result<PathBuf> {
     succeed(
         Command::new("go")
             .current_dir(&sources)
-            .args(["test", "-c", "-o", "checker"]),
+            .args(["test", "-vet=all", "-c", "-o", "checker"]),
     )?;
     Ok(sources.join("checker"))
 }
