@@ -86,6 +86,9 @@ excuses! {
     SECOND_CLUSTER = "second-cluster",
         "Clients may use either cluster meanwhile.",
         &[HISTORY, LIFECYCLE, LAUNCHES_CONTINUE], "what changes meanwhile", "while a master of that cluster leads";
+    OUTNUMBERED = "called-by-the-second-cluster",
+        "a master of the first cluster exits, and keeps its files, if the second one has the quorum",
+        &[MASTER_LIVES], "each exit that names the other cluster's id", "while a master of the second cluster leads";
     RESTORE = "restore",
         "A restore loses what was written after the backup.",
         &[HISTORY], "what changed after the backup was requested", "until the restored cluster serves";

@@ -8,7 +8,7 @@ use replicated_log::MemoryStore;
 
 use crate::checks::{Reached, Severity};
 use crate::cluster::Machine;
-use crate::excuses::{OLDER_IMAGE, ONLY_MASTER};
+use crate::excuses::{OLDER_IMAGE, ONLY_MASTER, RESTORE};
 use crate::network::HostId;
 use crate::random::Random;
 use crate::run::Run;
@@ -167,6 +167,10 @@ impl Run {
                 config.initial_cluster = [(config.node_id, machine.raft_address.clone())].into();
             }
             former => config = random.one_of(former).clone(),
+        }
+        // Another file would choose another backup, and the note that one is expected needs a real work directory.
+        if self.oracle.excuses.is_in_force(RESTORE) {
+            config.initial_state.clone_from(&machine.config.initial_state);
         }
         let detail = format!(
             "node {}, initial cluster {:?}, join {:?}",

@@ -11,6 +11,7 @@ use crate::run::{RECOVERY_MAX, Run};
 use crate::time::{SECOND, now_micros};
 
 const TWO_CLUSTERS: &str = "belong to different clusters";
+const PAUSED: &str = "paused after";
 const TWO_HISTORIES: [&str; 2] = ["the histories have diverged", "has lost committed writes"];
 /// A state that a majority outvotes has to be repaired without the operator.
 const STATES_DIFFER: &str = "none has a majority";
@@ -45,7 +46,8 @@ impl Run {
         for host in self.running() {
             let machine = &self.machines[host];
             let progress = machine.process.as_ref().and_then(|it| it.repair.progress());
-            if progress.is_some_and(|it| it.contains("paused after")) {
+            let mut findings = report.problems.iter().filter(|it| it.contains(&http_address(host)));
+            if progress.is_some_and(|it| it.contains(PAUSED)) || findings.any(|it| it.contains(PAUSED)) {
                 self.counters.add("remedy/resume-repairs", 1);
                 machine.store.remove_file(REPLACED_FILES.as_ref());
             } else if is_disputed && machine.master().is_some() && !self.faults.commands.is_scrubbing(host) {

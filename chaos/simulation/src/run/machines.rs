@@ -8,6 +8,7 @@ use seams::Peek;
 use super::Run;
 use crate::checks::{MASTER_LIVES, RESTORE_FINAL};
 use crate::cluster::{Ended, Process};
+use crate::excuses::{OUTNUMBERED, SECOND_CLUSTER};
 use crate::network::HostId;
 use crate::time::{MILLISECOND, now_micros};
 
@@ -165,6 +166,11 @@ impl Run {
             }
             Ended::Stopped => self.counters.add("master/stopped", 1),
             _ if self.may_fail(host) => self.counters.add("master/failed-after-fault", 1),
+            Ended::Refused(reason) | Ended::Failed(reason)
+                if reason.contains("belongs to cluster id") && self.oracle.excuses.is_in_force(SECOND_CLUSTER) =>
+            {
+                self.oracle.excuses.note(OUTNUMBERED, MASTER_LIVES)
+            }
             Ended::Refused(reason) if reason.starts_with("joining the cluster") => {
                 self.counters.add("master/join-failed", 1)
             }
