@@ -80,6 +80,9 @@ excuses! {
     ONLY_MASTER = "image-of-the-only-master",
         "A cluster of one master goes back to the time of its image.",
         &[HISTORY, LIFECYCLE], "what changed after the image was taken", "the moment of the rollback";
+    REPEATED_ID = "repeated-id",
+        "even after an undetected rollback | cluster version 20",
+        &[HISTORY], "a cluster of an earlier version", "from when it gives an id again";
     SECOND_BOOTSTRAP = "second-bootstrap",
         "masters with empty directories and no other member in their flags bootstrap a second cluster",
         &[RECOVERS, MASTER_LIVES], "each master of that cluster", "while it has that cluster's id";
@@ -250,7 +253,11 @@ impl Excuses {
 
     /// For the history.
     pub(crate) fn rollbacks(&self) -> impl Iterator<Item = Record> {
-        let record = |gap: &Gap| Rollback::new(gap.kept_until, gap.began, gap.ended.unwrap_or(u64::MAX)).into();
+        let record = |gap: &Gap| {
+            let rollback = Rollback::new(gap.kept_until, gap.began, gap.ended.unwrap_or(u64::MAX));
+            let is_undetected = gap.excuse == ONLY_MASTER || gap.excuse.checks == ONE_LOG;
+            Record::from(if is_undetected { rollback.undetected() } else { rollback })
+        };
         self.gaps.iter().map(record)
     }
 

@@ -9,6 +9,7 @@ mod mistakes;
 mod remedies;
 mod replacement;
 mod restore;
+mod series;
 
 use anyhow::Result;
 use chaos::fault::{AnyFault, FaultKind};
@@ -31,6 +32,9 @@ use crate::time::{MILLISECOND, SECOND, now_micros};
 
 /// How often the disks are imaged, and backups saved, in runs whose faults need them.
 const COPY_INTERVAL: u64 = 2 * SECOND;
+
+/// The numbers of the faults that the plan lacks begin here.
+const UNPLANNED: u64 = 1_000;
 
 /// Targets and detail of a fault that has begun, and what ends it. No target stands for all masters.
 type Begun = (Vec<HostId>, String, Vec<Undo>);
@@ -118,7 +122,7 @@ impl Faults {
         Faults {
             pending: plan.faults.iter().map(|fault| (fault.clone(), None)).collect(),
             next_node: plan.hosts().machines.end as u64 + 1,
-            next_number: 1_000,
+            next_number: UNPLANNED,
             ..Faults::default()
         }
     }
@@ -131,6 +135,15 @@ impl Faults {
     pub(crate) fn will_start(&self, host: HostId) -> bool {
         let starts = |undo: &Undo| matches!(undo, Undo::Start(other) | Undo::PowerOn(other) if *other == host);
         self.active.iter().any(|fault| fault.undo.iter().any(starts))
+    }
+
+    /// A copy with a number of its own.
+    fn unplanned(&mut self, fault: &Fault) -> Fault {
+        self.next_number += 1;
+        Fault {
+            number: self.next_number,
+            ..fault.clone()
+        }
     }
 
     fn is_pending(&self, kind: AnyFault) -> bool {
@@ -226,28 +239,6 @@ impl Run {
             entropy: 0,
         };
         self.inject(&fault, Some(members[member % members.len()]))
-    }
-
-    /// Kills a follower for so many milliseconds before `fault` begins, in some runs whose faults include kills.
-    fn kill_follower_before(&mut self, fault: &Fault, lasts: u64) -> Result<()> {
-        let (kind, mut random) = (
-            AnyFault::Basic(FaultKind::Kill),
-            Random::of(fault.entropy, "dead-voter"),
-        );
-        let mut followers = self.intended_voters();
-        followers.retain(|host| !self.machines[*host].leads());
-        let are_all_up = self.running().len() == self.members().len();
-        if self.plan.has_fault(kind) && followers.len() > 1 && are_all_up && random.percent(50) {
-            self.faults.next_number += 1;
-            let kill = Fault {
-                number: self.faults.next_number,
-                kind,
-                lasts: lasts.max(fault.lasts),
-                ..fault.clone()
-            };
-            self.inject(&kill, Some(*random.one_of(&followers)))?;
-        }
-        Ok(())
     }
 
     /// Tells the liveness check of a voter that comes or goes as a part of another fault.

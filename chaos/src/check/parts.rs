@@ -5,6 +5,7 @@
 //!
 //! * writes of registers have an unknown outcome and no condition, and reads are left out;
 //! * tasks that changed are left out for good, except that they must not start again;
+//! * so are reservations and volumes that changed, if the masters have not noticed the rollback;
 //! * the numbers of the log go back, so replica samples, event streams and ZooKeeper sessions count only if they begin later.
 
 use std::borrow::Cow;
@@ -43,7 +44,11 @@ pub(crate) fn parts(history: &History) -> Vec<Cow<'_, History>> {
         lost = lost.start.min(rollback.kept_until)..lost.end.max(rollback.ended);
         let end = rollbacks.get(index + 1).map_or(Micros::MAX, |next| next.began);
         if lost.end < end {
-            let mut after = After::new(&facts, lost.clone());
+            let mut after = After::new(
+                &facts,
+                lost.clone(),
+                rollbacks[..=index].iter().any(|it| it.is_undetected),
+            );
             let mut part = edit(history.clone(), |record| after.keeps(record));
             part.records.extend(interrupted_drains(&facts, &lost));
             parts.push(until(part, end));
@@ -111,6 +116,8 @@ fn interrupted_drains(facts: &Facts<'_>, lost: &Range<Micros>) -> Vec<Record> {
 struct After<'a> {
     lost: Range<Micros>,
     changed: BTreeSet<TaskKey<'a>>,
+    /// The registers whose operations may count twice.
+    repeated: BTreeSet<&'a str>,
     /// The calls that may be lost. As compare-and-sets they would form chains, each of which the search has to try.
     calls: BTreeSet<u64>,
     /// The probe's first write to the restored cluster. A restore waits for all its members, and clients follow it only after a
@@ -121,12 +128,14 @@ struct After<'a> {
 }
 
 impl<'a> After<'a> {
-    fn new(facts: &Facts<'a>, lost: Range<Micros>) -> After<'a> {
-        let (mut changed, mut calls) = (BTreeSet::new(), BTreeSet::new());
+    fn new(facts: &Facts<'a>, lost: Range<Micros>, is_undetected: bool) -> After<'a> {
+        let (mut changed, mut calls, mut repeated) = (BTreeSet::new(), BTreeSet::new(), BTreeSet::new());
         let overlaps = |call: &Call| call.called <= lost.end && call.latest() >= lost.start;
         for call in facts.calls.iter().filter(|it| it.is.is_write() && overlaps(it.is)) {
             changed.extend(tasks_of(&call.is.operation));
             calls.insert(call.is.id);
+            let is_on_agent = |object: &&str| ["reservation/", "volume/"].iter().any(|it| object.starts_with(it));
+            repeated.extend(register_of(&call.is.operation).filter(|it| is_undetected && is_on_agent(it)));
         }
         for (_, seen, sight) in facts.sights() {
             let is_news = match sight {
@@ -146,6 +155,7 @@ impl<'a> After<'a> {
             lost,
             changed,
             calls,
+            repeated,
             fresh: BTreeSet::new(),
         }
     }
@@ -166,7 +176,8 @@ impl<'a> After<'a> {
         if let Operation::Launch { framework, tasks, .. } = &mut call.operation {
             tasks.retain(|task| !self.changed.contains(&(framework.as_str(), task.as_str())));
         }
-        if tasks_of(&call.operation).iter().any(|it| self.changed.contains(it)) {
+        let is_repeated = register_of(&call.operation).is_some_and(|it| self.repeated.contains(it));
+        if is_repeated || tasks_of(&call.operation).iter().any(|it| self.changed.contains(it)) {
             return false;
         }
         if call.latest() < self.lost.start || call.called > self.lost.end {
@@ -197,6 +208,13 @@ impl<'a> After<'a> {
             self.fresh.insert(seen.observer.clone());
         }
         self.fresh.contains(&seen.observer)
+    }
+}
+
+fn register_of(operation: &Operation) -> Option<&str> {
+    match operation {
+        Operation::Write { object, .. } | Operation::Read { object, .. } => Some(object),
+        _ => None,
     }
 }
 
@@ -308,6 +326,21 @@ mod tests {
             story.now += 1;
             story.record(Rollback::new(story.now, story.now, story.now).into());
             story.read("r", upkeep::DEACTIVATED);
+            assert_eq!(violated(&story), expected);
+        }
+    }
+
+    #[test]
+    fn only_an_undetected_rollback_may_repeat_a_reservation() {
+        let mut story = Story::default();
+        let call = story.write("reservation/a/role", "1");
+        story.ok(call, "");
+        story.now += 1;
+        let rollback = Rollback::new(0, story.now, story.now);
+        for (rollback, expected) in [(rollback, &REGISTERS[..]), (rollback.undetected(), &[])] {
+            let mut story = story.clone();
+            story.record(rollback.into());
+            story.read("reservation/a/role", "2");
             assert_eq!(violated(&story), expected);
         }
     }

@@ -31,6 +31,8 @@ pub struct Rollback {
     pub(crate) kept_until: Micros,
     pub(crate) began: Micros,
     pub(crate) ended: Micros,
+    #[serde(default)]
+    pub(crate) is_undetected: bool,
 }
 
 impl Rollback {
@@ -41,6 +43,16 @@ impl Rollback {
             kept_until,
             began,
             ended,
+            is_undetected: false,
+        }
+    }
+
+    /// The masters do not know of it, so they send the operations again that were pending in the older state.
+    #[must_use]
+    pub fn undetected(self) -> Rollback {
+        Rollback {
+            is_undetected: true,
+            ..self
         }
     }
 }

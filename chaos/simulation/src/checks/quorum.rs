@@ -108,9 +108,11 @@ impl Run {
         })
     }
 
-    /// The operator keeps the history of this leader, whose term may be lower than another's.
+    /// The history of this leader is kept, whose term may be lower than another's. Only its writes count from now on.
     pub(crate) fn follow_chosen(&mut self, leader: HostId) {
-        self.checks.quorum.term = 0;
+        let quorum = &mut self.checks.quorum;
+        (quorum.term, quorum.changed_at) = (0, now_micros());
+        quorum.former.clear();
         self.follow_voters(leader);
     }
 

@@ -6,7 +6,7 @@ use chaos::history::{Call, History, Operation, Record, Seen, Sight};
 use master_core::version::SUPPORTED;
 
 use super::{IDS_UNIQUE, RESTORE_FINAL, RESTORE_WHOLE};
-use crate::excuses::{RESTORE, SECOND_CLUSTER};
+use crate::excuses::{REPEATED_ID, RESTORE, SECOND_CLUSTER};
 use crate::run::Run;
 
 /// The cluster version that the guarantee assumes.
@@ -54,11 +54,9 @@ impl Run {
         }
     }
 
-    pub(crate) fn check_ids(&mut self, history: &History) {
-        if SUPPORTED - u32::from(self.plan.topology.is_outdated) < UNIQUE_IDS_SINCE {
-            return;
-        }
-        let (mut lines, mut last_at, mut what) = (BTreeMap::new(), 0, None);
+    /// An earlier cluster version may give an id again. The checkers would then mix up its two owners.
+    pub(crate) fn check_ids(&mut self, history: &mut History) {
+        let (mut lines, mut last_at, mut repeated) = (BTreeMap::new(), 0, None);
         for (line, record) in (1..).zip(&history.records) {
             let (id, at) = match record {
                 Record::Call(
@@ -79,10 +77,15 @@ impl Run {
             let Some(id) = id else { continue };
             last_at = last_at.max(at);
             if let Some(first) = lines.insert(id, line) {
-                what.get_or_insert(format!("the id {id} was given twice (lines {first} and {line})"));
+                repeated.get_or_insert((at, format!("the id {id} was given twice (lines {first} and {line})")));
             }
         }
         let follows_rollback = self.oracle.excuses.first_rollback().is_some_and(|at| at < last_at);
-        self.verdict_if(follows_rollback, IDS_UNIQUE, what);
+        if SUPPORTED - u32::from(self.plan.topology.is_outdated) >= UNIQUE_IDS_SINCE {
+            self.verdict_if(follows_rollback, IDS_UNIQUE, repeated.map(|(_, what)| what));
+        } else if let Some((at, _)) = repeated.filter(|_| follows_rollback) {
+            self.oracle.excuses.roll_back(REPEATED_ID, at, at);
+            history.records.extend(self.oracle.excuses.rollbacks().last());
+        }
     }
 }

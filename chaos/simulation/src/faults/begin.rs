@@ -47,11 +47,14 @@ impl Run {
                 (self.hosts.users(), String::new(), undo)
             }
             AnyFault::DamagedEntries => on_each(self.damage_entries(victim, random), Undo::Start),
-            AnyFault::LatentDamage => (
-                vec![victim],
-                self.damage_file(victim, random),
-                vec![Undo::Scrub(victim)],
-            ),
+            AnyFault::LatentDamage => {
+                self.wear_out(fault, victim);
+                (
+                    vec![victim],
+                    self.damage_file(victim, random),
+                    vec![Undo::Scrub(victim)],
+                )
+            }
             AnyFault::FlippedMemory => return Ok(self.flip_memory(victim, random)?.then(|| at_once(victim))),
             AnyFault::HoldVersion => {
                 self.control(Control::HoldVersion)?;
@@ -73,6 +76,7 @@ impl Run {
                 (Vec::new(), String::new(), vec![Undo::Restore(random.percent(40))])
             }
             AnyFault::UnmountedVolume => return Ok(self.unmount(victim)?.then(|| on_each(vec![victim], Undo::Mount))),
+            AnyFault::OldImage if self.roll_back_followers(fault)? => return Ok(None),
             AnyFault::OldImage => {
                 return Ok(self
                     .roll_back(victim, random)

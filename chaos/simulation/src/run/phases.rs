@@ -168,7 +168,6 @@ impl Run {
 
     /// Lets the checkers judge the history. What they leave undecided is counted: it is no pass.
     fn judge(&mut self, history: &History) {
-        self.check_ids(history);
         let excuses = &mut self.oracle.excuses;
         if !self.plan.workloads.is_empty() && self.plan.has_fault(AnyFault::FlippedMemory) {
             excuses.note(FLIPPED_BIT, LIVENESS);
@@ -213,8 +212,9 @@ impl Run {
         for (name, count) in self.counters.all() {
             self.recorder.record(Record::Coverage(Coverage { name, count }));
         }
-        let history = self.recorder.finish()?;
+        let mut history = self.recorder.finish()?;
         if self.oracle.violations.is_empty() {
+            self.check_ids(&mut history);
             self.judge(&history);
         }
         guarantees::count(&self.counters, &self.oracle.excuses);
