@@ -202,6 +202,7 @@ impl Actor {
         self.unanswered = Recurring::default();
         self.is_registered = true;
         self.book.registered(id);
+        self.host.note_registration();
         self.confirm_identity();
         // A busy leader pings late.
         if !self.condition().is_empty() {

@@ -100,6 +100,9 @@ pub(crate) trait Host: Debug + Send + Sync {
     /// Why containerd cannot start containers.
     fn runtime_outage(&self) -> Option<String>;
 
+    /// A leader has accepted the agent.
+    fn note_registration(&self) {}
+
     /// Size of the fetcher cache.
     fn cache_bytes(&self) -> u64;
 

@@ -63,7 +63,16 @@ impl TlsNetwork {
     ///
     /// Errors: a setting or a file that cannot be used.
     pub fn new(below: Arc<dyn Network>, settings: Settings) -> Result<Self, Error> {
-        let current = Current::start(settings)?;
+        Ok(Self::over(below, Current::start(settings)?))
+    }
+
+    /// For thousands of simulated processes in one, whose threads for [`TlsNetwork::new`] would fill the CPUs.
+    #[cfg(feature = "fixture")]
+    pub fn without_reloading(below: Arc<dyn Network>, settings: Settings) -> Result<Self, Error> {
+        Ok(Self::over(below, Current::load(settings)?))
+    }
+
+    fn over(below: Arc<dyn Network>, current: Arc<Current>) -> Self {
         let connector = Arc::new(Connector {
             below,
             current: current.clone(),
@@ -71,14 +80,14 @@ impl TlsNetwork {
             peer_names: PeerNames::default(),
             threads: Arc::new(Threads::new(current.settings.handshake_threads)),
         });
-        Ok(TlsNetwork {
+        TlsNetwork {
             current,
             spares: Spares::new(connector.clone()),
             connector,
             accepted: Arc::default(),
             downgraded: Mutex::default(),
             fallback: Fallback::None,
-        })
+        }
     }
 
     /// Shares the certificates, the peers and the spare connections.

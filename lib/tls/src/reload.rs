@@ -55,9 +55,17 @@ impl Current {
     /// Reads the files, and watches them for as long as the result lives.
     pub(crate) fn start(settings: Settings) -> Result<Arc<Self>, Error> {
         let loaded = fingerprint(&settings);
+        let current = Current::load(settings)?;
+        let watched = Arc::downgrade(&current);
+        let thread = std::thread::Builder::new().name("certificates".to_owned());
+        thread.spawn(move || watch(&watched, loaded)).map_err(Error::Thread)?;
+        Ok(current)
+    }
+
+    pub(crate) fn load(settings: Settings) -> Result<Arc<Self>, Error> {
         let context = Context::load(&settings)?;
         let status = Inspection::of(&context, &settings, None).status(None);
-        let current = Arc::new(Current {
+        Ok(Arc::new(Current {
             context: ArcSwap::from_pointee(context),
             checked: Mutex::new(Checked { host: None, status }),
             reloaded: watch::Sender::default(),
@@ -66,11 +74,7 @@ impl Current {
             expiring_peers: ArcSwap::default(),
             authorities_changed_at: AtomicU64::new(0),
             settings,
-        });
-        let watched = Arc::downgrade(&current);
-        let thread = std::thread::Builder::new().name("certificates".to_owned());
-        thread.spawn(move || watch(&watched, loaded)).map_err(Error::Thread)?;
-        Ok(current)
+        }))
     }
 
     /// Changes when other certificates come into use.

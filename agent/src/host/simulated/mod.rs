@@ -50,6 +50,7 @@ struct State {
     boot: u64,
     capacity: Capacity,
     last_pid: i32,
+    registrations: u64,
     /// By directory, also those that have exited.
     supervisors: BTreeMap<PathBuf, Supervisor>,
     /// From a path in a sandbox to a persistent volume.
@@ -69,6 +70,7 @@ impl Machine {
             boot: 0,
             capacity: Capacity::default(),
             last_pid: 0,
+            registrations: 0,
             supervisors: BTreeMap::new(),
             links: BTreeMap::new(),
             started,
@@ -144,6 +146,11 @@ impl Machine {
     /// Fills the disk, or frees it.
     pub fn set_disk_full(&self, is_full: bool) {
         self.state().disk.is_full = is_full;
+    }
+
+    /// How often a leader has accepted one of its agents.
+    pub fn registrations(&self) -> u64 {
+        self.state().registrations
     }
 
     /// The processes that are starting or running.
@@ -391,6 +398,10 @@ impl Host for Machine {
 
     fn runtime_outage(&self) -> Option<String> {
         None
+    }
+
+    fn note_registration(&self) {
+        self.state().registrations += 1;
     }
 
     fn release_reserve(&self, _file: Option<&Path>) -> bool {

@@ -14,12 +14,14 @@ use futures_util::future::try_join_all;
 use serde::{Deserialize, Serialize};
 
 use crate::port::Port;
+use crate::real::RealAgents;
 use crate::system::master_list;
 
 /// Set in the processes that [`Agents::start`] starts.
 pub(crate) const CHILD_VARIABLE: &str = "BENCH_FLEET_AGENTS";
-/// Its port, and a connection to and from each master.
-const FILES_PER_AGENT: usize = 7;
+pub(crate) const RESOURCES: &str = "cpus:64;mem:262144";
+/// Its port, and up to three connections with each master.
+const FILES_PER_AGENT: usize = 10;
 /// For the connections that are being replaced.
 const SPARE_FILES_PER_AGENT: usize = 1;
 
@@ -27,6 +29,7 @@ const SPARE_FILES_PER_AGENT: usize = 1;
 #[derive(Clone, Deserialize, Serialize)]
 pub(crate) struct Plan {
     pub(crate) masters: String,
+    pub(crate) is_hollow: bool,
     /// The identity that finds the leader.
     pub(crate) operator: Option<PathBuf>,
     /// The address and identity of each agent, if the cluster is secured.
@@ -37,7 +40,12 @@ pub(crate) struct Plan {
 #[derive(Clone, Copy, Deserialize, Serialize)]
 pub(crate) enum Request {
     Count,
+    CountHandshakes,
+    /// From now on, an agent is back when it has registered again.
+    Mark,
+    /// Only hollow agents can do without.
     SendDigests(bool),
+    PrepareRestart,
     /// Continues after the response.
     Restart,
     FinishTasks,
@@ -45,9 +53,12 @@ pub(crate) enum Request {
 
 #[derive(Clone, Copy, Default, Deserialize, Serialize)]
 pub(crate) struct Counts {
-    pub(crate) registered: u64,
-    pub(crate) reregistrations: u64,
+    /// At least so many agents.
+    pub(crate) back: u64,
+    /// Only of hollow agents.
     pub(crate) acknowledged: u64,
+    /// Since their start. Hollow agents count only those that they initiate.
+    pub(crate) handshakes: u64,
 }
 
 struct Process {
@@ -58,6 +69,7 @@ struct Process {
 
 pub(crate) struct Agents {
     pub(crate) count: u64,
+    pub(crate) are_hollow: bool,
     processes: Mutex<Vec<Process>>,
 }
 
@@ -83,6 +95,7 @@ impl Agents {
         let shares = plan.agents.chunks(files / (FILES_PER_AGENT + SPARE_FILES_PER_AGENT));
         Ok(Agents {
             count: plan.agents.len() as u64,
+            are_hollow: plan.is_hollow,
             processes: Mutex::new(shares.map(start).collect::<Result<_>>()?),
         })
     }
@@ -90,14 +103,17 @@ impl Agents {
     /// Returns the sums of all processes.
     pub(crate) fn request(&self, request: Request) -> Result<Counts> {
         let mut sums = Counts::default();
-        for process in &mut *self.processes.lock().unwrap_or_else(PoisonError::into_inner) {
-            let mut line = serde_json::to_string(&request)? + "\n";
+        let mut processes = self.processes.lock().unwrap_or_else(PoisonError::into_inner);
+        for process in &mut *processes {
+            let line = serde_json::to_string(&request)? + "\n";
             process.requests.write_all(line.as_bytes())?;
-            line.clear();
+        }
+        for process in &mut *processes {
+            let mut line = String::new();
             process.responses.read_line(&mut line)?;
             let counts: Counts = serde_json::from_str(&line).context("the agents' process has ended")?;
-            sums.registered += counts.registered;
-            sums.reregistrations += counts.reregistrations;
+            sums.back += counts.back;
+            sums.handshakes += counts.handshakes;
             sums.acknowledged += counts.acknowledged;
         }
         Ok(sums)
@@ -112,10 +128,13 @@ impl Agents {
         self.counts().map(drop)
     }
 
-    /// Waits until each agent has reregistered since the count was `before`.
-    pub(crate) async fn reregister(&self, before: u64) -> Result<()> {
-        let are_back = |now: Counts| now.reregistrations >= before + self.count && now.registered == self.count;
-        self.until("the agents reregister", are_back).await
+    pub(crate) fn handshakes(&self) -> Result<u64> {
+        Ok(self.request(Request::CountHandshakes)?.handshakes)
+    }
+
+    /// Waits until each agent has registered since its first start, or since [`Request::Mark`].
+    pub(crate) async fn come_back(&self) -> Result<()> {
+        self.until("the agents register", |now| now.back >= self.count).await
     }
 
     pub(crate) fn pids(&self) -> Vec<u32> {
@@ -136,6 +155,19 @@ impl Drop for Process {
 pub(crate) async fn serve() -> Result<()> {
     let mut lines = std::io::stdin().lines();
     let plan: Plan = serde_json::from_str(&lines.next().context("no plan")??)?;
+    if plan.is_hollow {
+        return serve_hollow(&plan, lines).await;
+    }
+    let mut agents = RealAgents::start(&plan).await?;
+    for line in lines {
+        let counts = agents.handle(serde_json::from_str(&line?)?)?;
+        println!("{}", serde_json::to_string(&counts)?);
+    }
+    // Their runtime cannot be dropped within this one.
+    std::process::exit(0)
+}
+
+async fn serve_hollow(plan: &Plan, lines: impl Iterator<Item = std::io::Result<String>>) -> Result<()> {
     let masters = master_list(&plan.masters, plan.operator.as_deref())?;
     let identity = |(ip, folder): &(Ipv4Addr, PathBuf)| {
         let credential = Credential::read(&folder.join("credential"))?;
@@ -148,24 +180,22 @@ pub(crate) async fn serve() -> Result<()> {
         starting_updates: false,
         heeds_commands: true,
         hostname_prefix: format!("hollow-{}", std::process::id()),
-        ..FleetConfig::new(
-            masters.clone(),
-            plan.agents.len(),
-            resources("cpus:64;mem:262144")?.to_proto(),
-        )
+        ..FleetConfig::new(masters.clone(), plan.agents.len(), resources(RESOURCES)?.to_proto())
     };
     let fleet = Arc::new(Fleet::start_with_identities(config, masters.seams(), identities).await?);
+    let mut mark = None;
     for line in lines {
         match serde_json::from_str(&line?)? {
-            Request::Count => {}
+            Request::Count | Request::CountHandshakes | Request::PrepareRestart => {}
+            Request::Mark => mark = Some(fleet.counts().snapshot().reregistrations),
             Request::SendDigests(enabled) => fleet.send_digests(enabled),
             Request::Restart => drop(tokio::spawn(restart(fleet.clone()))),
             Request::FinishTasks => fleet.finish_all_tasks().await,
         }
         let now = fleet.counts().snapshot();
         let counts = Counts {
-            registered: now.registered,
-            reregistrations: now.reregistrations,
+            back: mark.map_or(now.registered, |mark| now.registered.min(now.reregistrations - mark)),
+            handshakes: fleet.tls_statistics().map_or(0, |it| it.handshakes_initiated),
             acknowledged: now.acknowledged,
         };
         println!("{}", serde_json::to_string(&counts)?);

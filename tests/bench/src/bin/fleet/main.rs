@@ -6,6 +6,7 @@ mod cgroup;
 mod framework;
 mod overload;
 mod port;
+mod real;
 mod system;
 mod work;
 
@@ -19,7 +20,7 @@ use clap::Parser;
 use crate::overload::Load;
 use crate::system::{Kind, System};
 
-const TIMEOUT: Duration = Duration::from_secs(180);
+const TIMEOUT: Duration = Duration::from_secs(300);
 
 #[derive(Clone, Copy, Debug, PartialEq, clap::ValueEnum)]
 enum Part {
@@ -36,6 +37,12 @@ struct Arguments {
     /// Simulated agents
     #[arg(long, default_value_t = 5000)]
     agents: usize,
+    /// Give the secured cluster hollow agents, as the others have. Like Apache's they send no tokens, and they cost less
+    #[arg(long)]
+    hollow: bool,
+    /// Failovers of each kind
+    #[arg(long, default_value_t = 3)]
+    failovers: usize,
     /// Frameworks in the part on allocation, five for each role
     #[arg(long, default_value_t = 1000)]
     frameworks: usize,
@@ -81,7 +88,7 @@ async fn main() -> Result<()> {
         return agents::serve().await;
     }
     let arguments = Arguments::parse();
-    // The leader needs most: two for each connected agent or framework, and some that are being replaced.
+    // The leader needs most: up to three for each connected agent or framework, and some that are being replaced.
     let files = 3 * (arguments.agents + arguments.frameworks) as u64;
     ensure!(
         cluster_tests::processes::raise_open_files()? > files,
@@ -106,11 +113,16 @@ async fn main() -> Result<()> {
         if has(Part::Launches) {
             launches.row(shown(work::launches(&system, length).await?));
         }
-        if *kind == Kind::Secured && has(Part::Overload) {
-            overload::run(&system, &arguments.loads, length).await?;
-        }
-        if *kind == Kind::Secured && has(Part::Failover) {
-            work::failover(&system).await?;
+        if *kind == Kind::Secured && (has(Part::Failover) || has(Part::Overload)) {
+            let resident = work::fill(&system).await?;
+            // First, because an overload can end the tasks.
+            if has(Part::Failover) {
+                work::failover(&system, arguments.failovers).await?;
+            }
+            if has(Part::Overload) {
+                overload::run(&system, &resident, &arguments.loads, length).await?;
+            }
+            work::tear_down(&system, resident.schedulers()).await?;
         }
         if has(Part::Allocation) {
             // Last, because removing a framework takes a message to every agent.

@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, bail};
+use bench::cost::Meter;
 use bench::spread::{Spread, show};
 use bench::table::{Table, mebibytes};
 use chaos::launcher::Launcher;
@@ -18,7 +19,7 @@ use tokio::time::{MissedTickBehavior, interval, sleep};
 use crate::agents::Request;
 use crate::framework::{Board, Framework, SMALL};
 use crate::system::System;
-use crate::work::{fill, launcher, tear_down};
+use crate::work::{launcher, tear_down};
 
 /// Each sends its next request at once, so they always ask for more than the leader serves.
 const CLIENTS: usize = 64;
@@ -77,9 +78,9 @@ async fn apply(load: Load, system: &System, resident: &Launcher, length: Duratio
             sleep(length).await;
         }
         Load::Reconnections => {
-            let before = agents.counts()?.reregistrations;
+            agents.request(Request::Mark)?;
             agents.request(Request::Restart)?;
-            return agents.reregister(before).await.map(|()| agents.count);
+            return agents.come_back().await.map(|()| agents.count);
         }
         Load::Crashes => {
             let (counts, tasks) = (resident.counts(), resident.counts().running.load(Ordering::Relaxed));
@@ -137,14 +138,19 @@ async fn probe(system: &System, quiet: &Framework, is_over: impl Fn() -> bool) -
     Ok(([launches, kills, statuses], is_named))
 }
 
-pub(crate) async fn run(system: &System, loads: &[Load], length: Duration) -> Result<()> {
-    let resident = fill(system).await?;
+pub(crate) async fn run(system: &System, resident: &Launcher, loads: &[Load], length: Duration) -> Result<()> {
+    system.settle().await?;
+    if loads.contains(&Load::Reconnections) {
+        system.agents.request(Request::PrepareRestart)?;
+    }
     let quiet = Framework::start(&system.masters("quiet")?, "quiet", 16, Board::default())?;
     let steady = Framework::start(&system.masters("steady")?, "steady", 8 * STEADY.1, Board::default())?;
     let mut table = Table::new(&[
         "load",
+        "seconds",
         "served/s",
         "leader's CPU a second",
+        "a follower's",
         "MiB",
         "steady tasks/s",
         "5 to 10 s later",
@@ -165,18 +171,21 @@ pub(crate) async fn run(system: &System, loads: &[Load], length: Duration) -> Re
         sleep(2 * RECOVERY).await;
         for load in loads {
             let (term, meter) = (system.metric("raft/term").await?, system.meter().await?);
+            let followers = system.follower_meters(system.leader().await?.0)?;
             let (began, during, is_over) = (Instant::now(), rate(), std::cell::Cell::new(false));
             let burden = async {
                 let (served, seconds) = (
-                    apply(*load, system, &resident, length).await?,
+                    apply(*load, system, resident, length).await?,
                     began.elapsed().as_secs_f64(),
                 );
                 is_over.set(true);
-                let cpu = bench::cost::per(meter.spent()?.div_f64(seconds), 1);
+                let cpu = |meter: &Meter| anyhow::Ok(bench::cost::per(meter.spent()?.div_f64(seconds), 1));
                 let mut row = vec![
                     format!("{load:?}"),
+                    show(seconds),
                     show(served as f64 / seconds),
-                    cpu,
+                    cpu(&meter)?,
+                    cpu(&followers[0].1)?,
                     mebibytes(meter.largest_resident_bytes()),
                     during(),
                 ];
@@ -202,12 +211,5 @@ pub(crate) async fn run(system: &System, loads: &[Load], length: Duration) -> Re
         outcome = launch_steadily(&steady) => bail!("the steady framework has stopped: {outcome:?}"),
     }
     table.print("overload; times are median / max");
-    tear_down(
-        system,
-        resident
-            .schedulers()
-            .iter()
-            .chain([&quiet.scheduler, &steady.scheduler]),
-    )
-    .await
+    tear_down(system, [&quiet.scheduler, &steady.scheduler]).await
 }

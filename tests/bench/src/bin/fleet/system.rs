@@ -3,9 +3,9 @@
 use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result, anyhow};
+use anyhow::{Context, Result, anyhow, ensure};
 use bench::cost::Meter;
 use bench::joining::{FIRST_ADDRESS, FromAddress, join};
 use bench::secured;
@@ -21,10 +21,13 @@ use serde_json::Value;
 use tls::pki::{Authority, online};
 
 use crate::Arguments;
-use crate::agents::{Agents, Counts, Plan};
+use crate::agents::{Agents, Plan};
 use crate::cgroup::Cgroup;
 
 const SYNC_TIME: Duration = Duration::from_millis(2);
+/// For this long, the agents of a settled cluster have no more handshakes than the masters' probes cause.
+const CALM: Duration = Duration::from_secs(2);
+const PROBES_MAX: u64 = 50;
 const JOINS_AT_ONCE: usize = 256;
 /// The leader limits the joins from one address.
 const JOIN_SOURCES: u32 = 8;
@@ -88,7 +91,7 @@ fn install(site: &Site, cgroups: &[Cgroup]) -> Result<Vec<Disk>> {
     Ok(disks)
 }
 
-/// Their keys are of the kind that is quick to generate.
+/// Their keys are of the kind that is quick to generate. Signing with RSA would take a real agent's own CPU.
 async fn enroll(site: &Site, count: usize) -> Result<Vec<Option<(Ipv4Addr, PathBuf)>>> {
     let token = JoinToken::parse(&site.run("token agent")?).map_err(|error| anyhow!(error))?;
     let source = |number: u32| {
@@ -161,6 +164,7 @@ impl System {
         let admin = masters(&site, kind, "admin")?;
         let plan = Plan {
             masters: addresses(&site, kind),
+            is_hollow: arguments.hollow || kind != Kind::Secured,
             operator: identity(&site, kind, "admin"),
             agents: match kind {
                 Kind::Secured => enroll(&site, arguments.agents).await?,
@@ -175,22 +179,31 @@ impl System {
             disks,
             _cgroups: cgroups,
         };
-        let all_registered = |now: Counts| now.registered == system.agents.count;
-        system.agents.until("the agents register", all_registered).await?;
-        system.settle().map(|()| system)
+        system.agents.come_back().await?;
+        system.settle().await.map(|()| system)
     }
 
-    /// Waits until the followers have their spare connections, as they do after some uptime.
-    pub(crate) fn settle(&self) -> Result<()> {
+    /// Waits until all spare connections are open, as they are after some uptime.
+    pub(crate) async fn settle(&self) -> Result<()> {
         if self.kind != Kind::Secured {
             return Ok(());
         }
-        let script = format!(
-            "spares() {{ https $1:5050/metrics/snapshot -u $(login admin) | grep -oP 'spare_connections.:\\K\\d+'; }}
-            for n in 1 2 3; do eventually 'test $n = $(leader $n) || test $(spares $n) -ge {}'; done",
-            self.agents.count
-        );
-        self.site.run(&script).map(drop)
+        let began = Instant::now();
+        loop {
+            let before = self.agents.handshakes()?;
+            tokio::time::sleep(CALM).await;
+            let (leader, mut is_ready) = (self.leader().await?.0, true);
+            for follower in (1..=3).filter(|it| *it != leader) {
+                is_ready &= self.metric_of(follower, "tls/spare_connections").await? >= self.agents.count as f64;
+            }
+            if is_ready && self.agents.handshakes()? - before <= PROBES_MAX {
+                return Ok(());
+            }
+            ensure!(
+                began.elapsed() < crate::TIMEOUT,
+                "timeout: the spare connections are open"
+            );
+        }
     }
 
     pub(crate) fn masters(&self, principal: &str) -> Result<MasterList> {
@@ -200,17 +213,31 @@ impl System {
     /// The number of its machine, and its process.
     pub(crate) async fn leader(&self) -> Result<(u8, u32)> {
         let number = self.operator.get_master().await?.ip.to_le_bytes()[3];
-        Ok((number, self.site.run(&format!("pid {number} master"))?.parse()?))
+        Ok((number, self.pid(number)?))
+    }
+
+    pub(crate) fn pid(&self, master: u8) -> Result<u32> {
+        Ok(self.site.run(&format!("pid {master} master"))?.parse()?)
     }
 
     pub(crate) async fn meter(&self) -> Result<Meter> {
         Meter::start([self.leader().await?.1])
     }
 
+    /// One for each master but `leader`, with its number.
+    pub(crate) fn follower_meters(&self, leader: u8) -> Result<Vec<(u8, Meter)>> {
+        let meter = |number| Ok((number, Meter::start([self.pid(number)?])?));
+        (1..=3).filter(|it| *it != leader).map(meter).collect()
+    }
+
     /// The leader's.
     pub(crate) async fn metric(&self, name: &str) -> Result<f64> {
-        let leader = format!("{}.{}:5050", self.site.network, self.leader().await?.0);
-        let all: Value = serde_json::from_slice(&self.operator.get_from(&leader, "/metrics/snapshot").await?)?;
+        self.metric_of(self.leader().await?.0, name).await
+    }
+
+    async fn metric_of(&self, master: u8, name: &str) -> Result<f64> {
+        let address = format!("{}.{master}:5050", self.site.network);
+        let all: Value = serde_json::from_slice(&self.operator.get_from(&address, "/metrics/snapshot").await?)?;
         all[name].as_f64().with_context(|| format!("there is no metric {name}"))
     }
 }

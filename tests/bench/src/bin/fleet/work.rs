@@ -1,20 +1,21 @@
 //! Launches and failovers without overload.
 
+use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use anyhow::Result;
 use bench::cost::Meter;
 use bench::fleet::resources;
-use bench::spread::{Spread, show};
-use bench::table::Table;
+use bench::spread::show;
+use bench::table::{Table, mebibytes};
 use chaos::launcher::{Launcher, LauncherConfig};
 use client::Scheduler;
 use nix::sys::signal::Signal;
 use serde_json::{Value, json};
 use tokio::time::sleep;
 
-use crate::agents::{Counts, Request};
+use crate::agents::Request;
 use crate::framework::{Board, Framework, LASTING, SMALL};
 use crate::system::System;
 use crate::until;
@@ -66,11 +67,16 @@ pub(crate) async fn call(system: &System, call: &Value) -> Result<()> {
 
 pub(crate) async fn launches(system: &System, length: Duration) -> Result<[String; 4]> {
     let (leader, launcher) = (system.leader().await?.1, launcher(system, 8, u64::MAX / 2, LASTING)?);
-    // Apache's master responds to an acknowledgement before it handles it, so the agents count.
-    let acknowledged = || system.agents.counts().map(|it| it.acknowledged);
+    // Apache's master responds to an acknowledgement before it handles it, so its agents count.
+    let acknowledged = || match system.agents.are_hollow {
+        true => system.agents.counts().map(|it| it.acknowledged),
+        false => Ok(launcher.counts().acknowledged.load(Ordering::Relaxed)),
+    };
     let first = acknowledged()?;
-    let has_begun = |now: Counts| now.acknowledged > first;
-    system.agents.until("a task is acknowledged", has_begun).await?;
+    until("a task is acknowledged", || {
+        !acknowledged().is_ok_and(|now| now == first)
+    })
+    .await?;
     sleep(WARM_UP).await;
     let own = Meter::start(system.agents.pids().into_iter().chain([std::process::id()]))?;
     let (before, leader) = (acknowledged()?, Meter::start([leader])?);
@@ -85,28 +91,48 @@ pub(crate) async fn launches(system: &System, length: Duration) -> Result<[Strin
     tear_down(system, launcher.schedulers()).await.map(|()| row)
 }
 
-pub(crate) async fn failover(system: &System) -> Result<()> {
-    let tasks = fill(system).await?;
+pub(crate) async fn failover(system: &System, count: usize) -> Result<()> {
     let quiet = Framework::start(&system.masters("quiet")?, "quiet", 8, Board::default())?;
-    let mut table = Table::new(&["reports", "new task, median / max ms", "all agents"]);
-    for (name, sends_digests) in [("digests", true), ("full", false)] {
+    let mut table = Table::new(&[
+        "reports",
+        "new task, ms",
+        "all agents",
+        "leader's CPU",
+        "agents' CPU",
+        "handshakes",
+        "former leader's MiB",
+    ]);
+    let kinds = [("digests", true), ("full", false)];
+    for (name, sends_digests) in kinds.into_iter().filter(|it| it.1 || system.agents.are_hollow) {
         system.agents.request(Request::SendDigests(sends_digests))?;
-        let (mut first, mut all) = (Spread::default(), Spread::default());
-        for _ in 0..3 {
-            system.settle()?;
-            let ((number, pid), before) = (system.leader().await?, system.agents.counts()?.reregistrations);
+        for _ in 0..count {
+            system.settle().await?;
+            let ((number, pid), handshakes) = (system.leader().await?, system.agents.handshakes()?);
+            let memory = Meter::start([pid])?.largest_resident_bytes();
+            let (followers, agents) = (system.follower_meters(number)?, Meter::start(system.agents.pids())?);
+            system.agents.request(Request::Mark)?;
             let killed = Instant::now();
             cluster_tests::processes::signal(pid, Signal::SIGKILL)?;
             quiet.run_task(SMALL).await?;
-            first.record(killed.elapsed());
-            system.agents.reregister(before).await?;
-            all.record(killed.elapsed());
+            let first = killed.elapsed();
+            system.agents.come_back().await?;
+            let (all, of_agents) = (killed.elapsed(), agents.spent()?);
+            let spent = followers.iter().map(|(number, meter)| Ok((*number, meter.spent()?)));
+            let spent = spent.collect::<Result<BTreeMap<_, _>>>()?;
+            let handshakes = system.agents.handshakes()? - handshakes;
+            let times = [first, all, spent[&system.leader().await?.0], of_agents].map(|it| it.as_millis().to_string());
+            let row = [
+                &[name.to_owned()][..],
+                &times,
+                &[handshakes.to_string(), mebibytes(memory)],
+            ]
+            .concat();
+            table.row(crate::shown(row));
             system.site.run(&format!(
                 "eventually is_gone {pid}; start {number} master; eventually mesoraft status"
             ))?;
         }
-        table.row([name.to_owned(), first.median_and_max(), all.median_and_max()]);
     }
     table.print("from kill -9 of the leader");
-    tear_down(system, tasks.schedulers().iter().chain([&quiet.scheduler])).await
+    tear_down(system, [&quiet.scheduler]).await
 }
