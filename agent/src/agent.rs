@@ -142,6 +142,7 @@ impl Agent {
         config: Arc<AgentConfig>,
         seams: Seams,
     ) -> Result<Agent, AgentError> {
+        seams.network.declare_agent();
         let layout = Layout::new(config.work_dir.clone());
         let recovery_start = tokio::time::Instant::now();
         let recovered = recover(host.files(), &layout)?;

@@ -20,6 +20,7 @@ use std::fmt::Debug;
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -99,6 +100,13 @@ pub trait Network: Send + Sync + Debug + 'static {
     fn keep_spare(&self, _address: &str) -> Option<SpareGuard> {
         None
     }
+
+    /// Opens no spare connection for this long. Those that are open stay.
+    fn postpone_spares(&self, _pause: Duration) {}
+
+    /// Declares this process an agent. Masters serve the handshakes of agents in a queue of their own, so that no other client
+    /// waits for a whole fleet.
+    fn declare_agent(&self) {}
 
     /// `None` from a network without TLS.
     fn tls_statistics(&self) -> Option<TlsStatistics> {

@@ -1,7 +1,8 @@
 //! The order in which a port starts handshakes when more clients arrive than it can serve.
 //!
 //! The reply to a client's first message costs most. A few of those run at a time, so that handshakes which have begun finish
-//! first. The oldest and the newest client take turns: one that arrives after a fleet, such as an operator, does not wait for it.
+//! first. Our agents wait in a line of their own, which takes turns with that of all other clients. Within a line the oldest and
+//! the newest take turns, so a client also overtakes a fleet of Apache's agents that has arrived before it.
 
 use std::collections::VecDeque;
 use std::num::NonZeroUsize;
@@ -9,12 +10,27 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use tokio::sync::oneshot;
 
+/// What our agents offer through ALPN. No server selects the first; a proxy needs the second.
+pub(crate) const AGENT_PROTOCOLS: &[u8] = b"\x0emesoraft-agent\x08http/1.1";
+
+/// Anybody can claim this, and gains nothing by it. `hello` is the beginning of a connection.
+pub(crate) fn is_of_agent(hello: &[u8]) -> bool {
+    hello.windows(AGENT_PROTOCOLS.len()).any(|it| it == AGENT_PROTOCOLS)
+}
+
 #[derive(Debug)]
 pub(crate) struct Admission(Mutex<Queue>);
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 struct Queue {
     free: usize,
+    agents: Line,
+    others: Line,
+    has_served_agent: bool,
+}
+
+#[derive(Debug, Default)]
+struct Line {
     waiting: VecDeque<oneshot::Sender<Permit>>,
     serves_newest: bool,
 }
@@ -27,8 +43,7 @@ impl Admission {
     pub(crate) fn new(permits: NonZeroUsize) -> Arc<Admission> {
         Arc::new(Admission(Mutex::new(Queue {
             free: permits.get(),
-            waiting: VecDeque::new(),
-            serves_newest: false,
+            ..Queue::default()
         })))
     }
 
@@ -37,12 +52,13 @@ impl Admission {
     }
 
     pub(crate) fn waiting(&self) -> usize {
-        self.queue().waiting.len()
+        let queue = self.queue();
+        queue.agents.waiting.len() + queue.others.waiting.len()
     }
 
-    pub(crate) async fn acquire(self: &Arc<Self>) -> Option<Permit> {
+    pub(crate) async fn acquire(self: &Arc<Self>, is_agent: bool) -> Option<Permit> {
         let (sender, receiver) = oneshot::channel();
-        self.queue().waiting.push_back(sender);
+        self.queue().line(is_agent).waiting.push_back(sender);
         self.dispatch(0);
         let permit = receiver.await.ok();
         // The runtime first runs the other tasks that are ready, which are the later steps of earlier handshakes.
@@ -54,17 +70,29 @@ impl Admission {
         let mut queue = self.queue();
         queue.free += released;
         while queue.free > 0 {
-            let next = match queue.serves_newest {
-                true => queue.waiting.pop_back(),
-                false => queue.waiting.pop_front(),
+            let is_agent =
+                queue.others.waiting.is_empty() || !(queue.has_served_agent || queue.agents.waiting.is_empty());
+            let line = queue.line(is_agent);
+            let next = match line.serves_newest {
+                true => line.waiting.pop_back(),
+                false => line.waiting.pop_front(),
             };
             let Some(next) = next else { return };
             match next.send(Permit(Some(self.clone()))) {
-                Ok(()) => (queue.free, queue.serves_newest) = (queue.free - 1, !queue.serves_newest),
+                Ok(()) => {
+                    line.serves_newest = !line.serves_newest;
+                    (queue.free, queue.has_served_agent) = (queue.free - 1, is_agent);
+                }
                 // Its client was evicted. Dropping the permit as it is would lock the queue again.
                 Err(mut permit) => permit.0 = None,
             }
         }
+    }
+}
+
+impl Queue {
+    fn line(&mut self, is_agent: bool) -> &mut Line {
+        if is_agent { &mut self.agents } else { &mut self.others }
     }
 }
 
@@ -86,8 +114,8 @@ mod tests {
     #[tokio::test]
     async fn the_newest_and_the_oldest_take_turns_and_those_that_have_left_are_skipped() {
         let admission = Admission::new(NonZeroUsize::MIN);
-        let first = admission.acquire().await;
-        let mut clients = Vec::from_iter((0..7).map(|number| admission.acquire().map(move |_| number).boxed()));
+        let first = admission.acquire(false).await;
+        let mut clients = Vec::from_iter((0..7).map(|number| admission.acquire(false).map(move |_| number).boxed()));
         assert!(clients.iter_mut().all(|client| client.now_or_never().is_none()));
         assert_eq!(admission.waiting(), 7);
         drop(clients.remove(1));
@@ -95,5 +123,22 @@ mod tests {
         let order: Vec<i32> = FuturesUnordered::from_iter(clients).collect().await;
         assert_eq!(order, [6, 0, 5, 2, 4, 3]);
         assert_eq!(admission.queue().free, 1);
+    }
+
+    #[tokio::test]
+    async fn clients_in_the_midst_of_a_fleet_take_turns_with_it() {
+        let admission = Admission::new(NonZeroUsize::MIN);
+        let first = admission.acquire(true).await;
+        let client = |number| {
+            admission
+                .acquire(!(4..=5).contains(&number))
+                .map(move |_| number)
+                .boxed()
+        };
+        let mut clients = Vec::from_iter((0..10).map(client));
+        assert!(clients.iter_mut().all(|client| client.now_or_never().is_none()));
+        drop(first);
+        let order: Vec<i32> = FuturesUnordered::from_iter(clients).collect().await;
+        assert_eq!(order, [4, 9, 5, 0, 8, 1, 7, 2, 6, 3]);
     }
 }

@@ -23,7 +23,7 @@ use tokio::time::{Instant, sleep_until, timeout, timeout_at};
 use tokio_openssl::SslStream;
 use tracing::{debug, warn};
 
-use crate::admission::Admission;
+use crate::admission::{Admission, is_of_agent};
 use crate::lenient::{Leniency, WeakPeer};
 use crate::peers::Peer;
 use crate::reload::Current;
@@ -223,13 +223,13 @@ async fn open(
     let evicted = || refusal("too many handshakes are in progress, and this was the oldest");
     let mut permit = None;
     if let Some(admission) = admission.filter(|_| first == TLS_HANDSHAKE) {
-        let queued_at = Instant::now();
+        let (queued_at, is_agent) = (Instant::now(), is_of_agent(stream.peek()));
         permit = tokio::select! {
             biased;
             _ = &mut displaced => return Err(evicted()),
             // It has timed out and will retry. Serving it would keep the queue long for ever.
             () = stream.closed() => return Ok(None),
-            permit = admission.acquire() => permit,
+            permit = admission.acquire(is_agent) => permit,
         };
         deadline += queued_at.elapsed();
     }

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::io::{self, ErrorKind};
 use std::net::{IpAddr, SocketAddr};
 use std::pin::Pin;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::Duration;
 
@@ -18,6 +18,7 @@ use tokio_openssl::SslStream;
 use tokio_util::task::AbortOnDropHandle;
 
 use crate::Purpose;
+use crate::admission::AGENT_PROTOCOLS;
 use crate::lenient::{Leniency, WeakPeer};
 use crate::listener::TlsListener;
 use crate::peer_names::{PeerNames, is_host_name};
@@ -77,6 +78,7 @@ impl TlsNetwork {
             below,
             current: current.clone(),
             initiated: AtomicU64::new(0),
+            is_agent: AtomicBool::new(false),
             peer_names: PeerNames::default(),
             threads: Arc::new(Threads::new(current.settings.handshake_threads)),
         });
@@ -285,6 +287,14 @@ impl Network for TlsNetwork {
         Some(self.spares.keep(address))
     }
 
+    fn postpone_spares(&self, pause: Duration) {
+        self.spares.postpone(pause);
+    }
+
+    fn declare_agent(&self) {
+        self.connector.is_agent.store(true, Ordering::Relaxed);
+    }
+
     fn tls_statistics(&self) -> Option<TlsStatistics> {
         Some(TlsStatistics {
             handshakes_accepted: self.accepted.load(Ordering::Relaxed),
@@ -327,6 +337,7 @@ pub(crate) struct Connector {
     pub(crate) below: Arc<dyn Network>,
     pub(crate) current: Arc<Current>,
     initiated: AtomicU64,
+    is_agent: AtomicBool,
     peer_names: PeerNames,
     threads: Arc<Threads>,
 }
@@ -359,6 +370,9 @@ impl Connector {
         let host = seams::address::host(address).trim_matches(['[', ']']);
         let ip = host.parse::<IpAddr>().ok();
         let mut session = self.current.session(settings.verify_server_cert)?;
+        if self.is_agent.load(Ordering::Relaxed) {
+            session.set_alpn_protos(AGENT_PROTOCOLS)?;
+        }
         if ip.is_none() {
             if !is_host_name(host) {
                 return Err(refusal(format!("{host:?} is not a host name")));

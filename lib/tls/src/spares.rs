@@ -14,7 +14,7 @@ use std::time::Duration;
 use seams::{BoxStream, Entropy, OsEntropy, SpareGuard};
 use tokio::io::{AsyncRead, ReadBuf};
 use tokio::sync::{Semaphore, oneshot, watch};
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tracing::debug;
 
 use crate::network::Connector;
@@ -52,6 +52,7 @@ pub(crate) struct Spares {
     /// Held for [`SPACING`] before each attempt.
     turn: tokio::sync::Mutex<()>,
     attempts: Semaphore,
+    not_before: Mutex<Instant>,
 }
 
 struct Spare {
@@ -70,12 +71,22 @@ impl Spares {
             numbers: AtomicU64::new(0),
             turn: tokio::sync::Mutex::new(()),
             attempts: Semaphore::new(ATTEMPTS_MAX),
+            not_before: Mutex::new(Instant::now()),
         })
     }
 
     /// How many are open.
     pub(crate) fn count(&self) -> usize {
         self.open().len()
+    }
+
+    pub(crate) fn postpone(&self, pause: Duration) {
+        *self.not_before.lock().unwrap_or_else(PoisonError::into_inner) = Instant::now() + pause;
+    }
+
+    fn postponed_until(&self) -> Option<Instant> {
+        let until = *self.not_before.lock().unwrap_or_else(PoisonError::into_inner);
+        (until > Instant::now()).then_some(until)
     }
 
     /// An open connection to `address`, if there is one.
@@ -139,6 +150,9 @@ impl Spares {
         {
             let _turn = self.turn.lock().await;
             sleep(SPACING).await;
+            while let Some(until) = self.postponed_until() {
+                sleep_until(until).await;
+            }
         }
         let failed = |error: &dyn std::error::Error, delay_max| {
             debug!(address, %error, "cannot open a spare connection");

@@ -5,6 +5,7 @@ use std::io::{self, ErrorKind, IoSlice};
 use std::pin::Pin;
 use std::task::{Context, Poll};
 
+use futures_util::FutureExt;
 use openssl::ssl::{self, SslRef};
 use openssl::x509::X509VerifyResult;
 use seams::Stream;
@@ -59,6 +60,12 @@ impl<S> Connection<S> {
 }
 
 impl<S: Stream> Connection<S> {
+    /// What the peer has sent so far. It can still be read.
+    pub(crate) fn peek(&mut self) -> &[u8] {
+        self.closed().now_or_never();
+        &self.ahead
+    }
+
     /// Returns when the peer has closed the connection. What it has sent can still be read.
     pub(crate) async fn closed(&mut self) {
         while let room @ 1.. = AHEAD_MAX - self.ahead.len() {

@@ -94,3 +94,22 @@ async fn an_outgoing_handshake_leaves_the_thread_of_its_caller() {
     names.dedup();
     assert_eq!(names, ["handshakes"]);
 }
+
+#[tokio::test]
+async fn only_a_declared_agent_is_taken_for_one_and_its_handshake_succeeds() {
+    let pki = Pki::new();
+    let settings = with_one_thread(&pki);
+    let (server, client) = (network(&settings), network(&settings));
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let silent = listener.local_addr().unwrap().to_string();
+    for is_agent in [false, true] {
+        let hello = async {
+            let (mut stream, _) = listener.accept().await.unwrap();
+            let mut connection = Connection::new(stream.read_u8().await.unwrap(), stream);
+            crate::admission::is_of_agent(connection.peek())
+        };
+        assert_eq!(tokio::join!(client.connect(&silent), hello).1, is_agent);
+        client.declare_agent();
+    }
+    assert_eq!(ask(&client, &echo(&server).await, "hello").await.unwrap(), "hello");
+}

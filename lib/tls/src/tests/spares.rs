@@ -67,3 +67,23 @@ async fn a_spare_does_not_outlive_the_trust_in_its_peer() {
     let error = ask(&client, &address, "hello").await.unwrap_err();
     assert_eq!(error.kind(), io::ErrorKind::InvalidData, "{error}");
 }
+
+#[tokio::test]
+async fn a_postponed_spare_is_opened_after_its_pause() {
+    const PAUSE: Duration = Duration::from_secs(3600);
+    let pki = Pki::new();
+    let both = network(&pki.api("a", "127.0.0.1"));
+    let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    listener.set_nonblocking(true).unwrap();
+    tokio::time::pause();
+    both.postpone_spares(PAUSE);
+    let _guard = both.keep_spare(&listener.local_addr().unwrap().to_string());
+    tokio::time::sleep(PAUSE - Duration::from_millis(10)).await;
+    assert_eq!(listener.accept().unwrap_err().kind(), io::ErrorKind::WouldBlock);
+    tokio::time::resume();
+    let listener = tokio::net::TcpListener::from_std(listener).unwrap();
+    tokio::time::timeout(Duration::from_secs(60), listener.accept())
+        .await
+        .unwrap()
+        .unwrap();
+}

@@ -96,6 +96,7 @@ pub(crate) struct Connected {
 pub(crate) struct Agents {
     by_id: BTreeMap<AgentId, AgentConnection>,
     by_pid: HashMap<Upid, AgentId>,
+    by_link: BTreeSet<(u64, AgentId)>,
     /// Pids whose registration is on its way through the log, and whether their operations wait for its end.
     registering: HashMap<Upid, bool>,
     /// Those whose books in the allocator are made anew before it is asked again.
@@ -136,6 +137,13 @@ impl Agents {
     /// The generation of the outbound connection over which it has registered.
     pub(crate) fn link(&self, agent_id: &AgentId) -> Option<u64> {
         Some(self.get(agent_id)?.link)
+    }
+
+    /// Those that are connected over this generation of the outbound connection, in order of their ids.
+    pub(crate) fn behind(&self, link: u64) -> impl Iterator<Item = &AgentId> {
+        let from_first = self.by_link.range((link, AgentId::from(""))..);
+        let ids = from_first.take_while(move |(its, _)| *its == link).map(|(_, id)| id);
+        ids.filter(|id| self.is_connected(id))
     }
 
     /// The agent that has this address.
@@ -191,6 +199,7 @@ impl Agents {
             answered_report: None,
         };
         self.by_id.insert(agent_id.clone(), connection);
+        self.by_link.insert((link, agent_id.clone()));
         Connected {
             registration: self.generation,
             is_new,
@@ -208,6 +217,7 @@ impl Agents {
 
     pub(crate) fn remove(&mut self, agent_id: &AgentId) -> Option<AgentConnection> {
         let agent = self.by_id.remove(agent_id)?;
+        self.by_link.remove(&(agent.link, agent_id.clone()));
         if self.at(&agent.pid) == Some(agent_id) {
             self.by_pid.remove(&agent.pid);
         }

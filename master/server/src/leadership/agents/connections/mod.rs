@@ -124,12 +124,7 @@ impl AgentHandler<'_> {
 
     /// The outbound connection broke: every agent behind that address is disconnected.
     pub(crate) fn agent_connection_exited(&mut self, exited: &Exited) {
-        let ids: Vec<AgentId> = self
-            .agents
-            .iter()
-            .filter(|(_, agent)| agent.is_behind(exited.generation))
-            .map(|(id, _)| id.clone())
-            .collect();
+        let ids = Vec::from_iter(self.agents.behind(exited.generation).cloned());
         let has_timed_out = self.context.links.take_timeout(exited);
         for agent_id in ids {
             // Neither silence nor the rotation of a CA shows that the agent has exited, so its pings decide about its tasks.
