@@ -108,6 +108,11 @@ pub trait Network: Send + Sync + Debug + 'static {
     /// waits for a whole fleet.
     fn declare_agent(&self) {}
 
+    /// How long the oldest client has been waiting for this process to begin its handshake.
+    fn handshake_delay(&self) -> Duration {
+        Duration::ZERO
+    }
+
     /// `None` from a network without TLS.
     fn tls_statistics(&self) -> Option<TlsStatistics> {
         None

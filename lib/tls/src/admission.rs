@@ -7,8 +7,10 @@
 use std::collections::VecDeque;
 use std::num::NonZeroUsize;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
 use tokio::sync::oneshot;
+use tokio::time::Instant;
 
 /// What our agents offer through ALPN. No server selects the first; a proxy needs the second.
 pub(crate) const AGENT_PROTOCOLS: &[u8] = b"\x0emesoraft-agent\x08http/1.1";
@@ -31,7 +33,7 @@ struct Queue {
 
 #[derive(Debug, Default)]
 struct Line {
-    waiting: VecDeque<oneshot::Sender<Permit>>,
+    waiting: VecDeque<(Instant, oneshot::Sender<Permit>)>,
     serves_newest: bool,
 }
 
@@ -56,9 +58,21 @@ impl Admission {
         queue.agents.waiting.len() + queue.others.waiting.len()
     }
 
+    /// Of the oldest client that waits.
+    pub(crate) fn delay(&self) -> Duration {
+        let queue = self.queue();
+        let oldest = [&queue.agents, &queue.others].map(|line| line.waiting.front());
+        oldest
+            .iter()
+            .flatten()
+            .map(|(since, _)| since.elapsed())
+            .max()
+            .unwrap_or_default()
+    }
+
     pub(crate) async fn acquire(self: &Arc<Self>, is_agent: bool) -> Option<Permit> {
         let (sender, receiver) = oneshot::channel();
-        self.queue().line(is_agent).waiting.push_back(sender);
+        self.queue().line(is_agent).waiting.push_back((Instant::now(), sender));
         self.dispatch(0);
         let permit = receiver.await.ok();
         // The runtime first runs the other tasks that are ready, which are the later steps of earlier handshakes.
@@ -77,7 +91,7 @@ impl Admission {
                 true => line.waiting.pop_back(),
                 false => line.waiting.pop_front(),
             };
-            let Some(next) = next else { return };
+            let Some((_, next)) = next else { return };
             match next.send(Permit(Some(self.clone()))) {
                 Ok(()) => {
                     line.serves_newest = !line.serves_newest;
@@ -140,5 +154,22 @@ mod tests {
         drop(first);
         let order: Vec<i32> = FuturesUnordered::from_iter(clients).collect().await;
         assert_eq!(order, [4, 9, 5, 0, 8, 1, 7, 2, 6, 3]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_delay_is_that_of_the_oldest_client_in_either_line() {
+        let (admission, second) = (Admission::new(NonZeroUsize::MIN), Duration::from_secs(1));
+        for is_agent in [false, true] {
+            let first = admission.acquire(false).await;
+            let mut clients = [is_agent, !is_agent].map(|it| admission.acquire(it).map(drop).boxed());
+            for client in &mut clients {
+                assert!(client.now_or_never().is_none());
+                tokio::time::advance(second).await;
+            }
+            assert_eq!(admission.delay(), 2 * second);
+            drop(first);
+            futures_util::future::join_all(clients).await;
+            assert_eq!(admission.delay(), Duration::ZERO);
+        }
     }
 }

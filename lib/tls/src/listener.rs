@@ -89,14 +89,14 @@ impl TlsListener {
         below: Box<dyn Listener>,
         current: Arc<Current>,
         accepted: Arc<AtomicU64>,
+        admission: Option<Arc<Admission>>,
         threads: Arc<Threads>,
         leniency: Option<Arc<Leniency>>,
     ) -> io::Result<Self> {
-        let (settings, (open_files, _)) = (&current.settings, getrlimit(Resource::RLIMIT_NOFILE)?);
-        let permits = settings.handshake_threads.filter(|_| settings.purpose == Purpose::Api);
+        let (open_files, _) = getrlimit(Resource::RLIMIT_NOFILE)?;
         Ok(TlsListener {
             below,
-            admission: permits.map(Admission::new),
+            admission,
             leniency,
             waiting_max: usize::try_from(open_files / 4).map_or(WAITING_MAX, |it| it.min(WAITING_MAX)),
             room: match current.settings.purpose {

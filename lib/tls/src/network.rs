@@ -18,7 +18,7 @@ use tokio_openssl::SslStream;
 use tokio_util::task::AbortOnDropHandle;
 
 use crate::Purpose;
-use crate::admission::AGENT_PROTOCOLS;
+use crate::admission::{AGENT_PROTOCOLS, Admission};
 use crate::lenient::{Leniency, WeakPeer};
 use crate::listener::TlsListener;
 use crate::peer_names::{PeerNames, is_host_name};
@@ -54,6 +54,8 @@ pub struct TlsNetwork {
     spares: Arc<Spares>,
     /// Counts the handshakes of its ports.
     accepted: Arc<AtomicU64>,
+    /// Only for a master's HTTP port.
+    admission: Option<Arc<Admission>>,
     /// Peers that speak TLS and were spoken to in plain text all the same.
     downgraded: Mutex<RecurringBy<String>>,
     fallback: Fallback,
@@ -82,7 +84,10 @@ impl TlsNetwork {
             peer_names: PeerNames::default(),
             threads: Arc::new(Threads::new(current.settings.handshake_threads)),
         });
+        let settings = &current.settings;
+        let permits = settings.handshake_threads.filter(|_| settings.purpose == Purpose::Api);
         TlsNetwork {
+            admission: permits.map(Admission::new),
             current,
             spares: Spares::new(connector.clone()),
             connector,
@@ -99,6 +104,7 @@ impl TlsNetwork {
             connector: self.connector.clone(),
             spares: self.spares.clone(),
             accepted: self.accepted.clone(),
+            admission: self.admission.clone(),
             downgraded: Mutex::default(),
             fallback,
         }
@@ -217,6 +223,7 @@ impl Network for TlsNetwork {
                 below,
                 self.current.clone(),
                 self.accepted.clone(),
+                self.admission.clone(),
                 self.connector.threads.clone(),
                 self.leniency().cloned(),
             )?;
@@ -293,6 +300,10 @@ impl Network for TlsNetwork {
 
     fn declare_agent(&self) {
         self.connector.is_agent.store(true, Ordering::Relaxed);
+    }
+
+    fn handshake_delay(&self) -> Duration {
+        self.admission.as_ref().map(|it| it.delay()).unwrap_or_default()
     }
 
     fn tls_statistics(&self) -> Option<TlsStatistics> {

@@ -6,8 +6,10 @@
 use std::collections::hash_map::Entry;
 use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::hash::BuildHasher;
+use std::time::Duration;
 
 use libprocess::{Message, Upid};
+use tokio::time::Instant;
 
 use super::Input;
 use super::lane::Lane;
@@ -43,6 +45,7 @@ struct Queued {
     ticket: Ticket,
     /// Of [`Queue::senders`].
     key: Option<u64>,
+    since: Instant,
 }
 
 #[derive(Debug, Default)]
@@ -91,7 +94,16 @@ impl Queue {
         });
         numbers.extend(earlier.into_iter().chain([number]));
         self.bytes += size(&input);
-        self.inputs.insert(number, Box::new(Queued { input, ticket, key }));
+        let since = Instant::now();
+        self.inputs.insert(
+            number,
+            Box::new(Queued {
+                input,
+                ticket,
+                key,
+                since,
+            }),
+        );
     }
 
     /// Gives the next lane its turn, which lasts while `handle` returns true. Returns that lane.
@@ -127,7 +139,7 @@ impl Queue {
     }
 
     fn take(&mut self, number: u64) -> Option<(Input, Ticket)> {
-        let Queued { input, ticket, key } = *self.inputs.remove(&number)?;
+        let Queued { input, ticket, key, .. } = *self.inputs.remove(&number)?;
         self.bytes -= size(&input);
         if let Some(key) = key
             && let Entry::Occupied(mut sender) = self.senders.entry(key)
@@ -147,6 +159,20 @@ impl Queue {
         } else if self.congestion.take().is_some() {
             self.rotation.extend(self.paused.drain(..));
         }
+    }
+
+    /// How long the oldest message has waited that could keep an agent from being marked unreachable.
+    pub(super) fn delay_of_agents(&self) -> Duration {
+        let oldest = match self.is_full() {
+            // It may be one in front of the queue.
+            true => self.inputs.first_key_value().map(|(_, it)| it.since),
+            false => [Lane::Reports, Lane::Authentications, Lane::Agents, Lane::Pongs]
+                .iter()
+                .filter_map(|lane| self.lanes.get(lane)?.iter().find_map(|number| self.inputs.get(number)))
+                .map(|it| it.since)
+                .min(),
+        };
+        oldest.map(|it| it.elapsed()).unwrap_or_default()
     }
 
     pub(super) fn is_ready(&self) -> bool {

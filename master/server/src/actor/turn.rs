@@ -24,6 +24,7 @@ pub(super) fn prepare(context: &Context, state: &mut State, queue: &mut Queue) {
         let ticket = context.mailbox.ticket(&input);
         queue.push(input, ticket);
     }
+    leadership.note_delay(queue.delay_of_agents());
     queue.set_congested(leadership.proposer().is_congested());
 }
 

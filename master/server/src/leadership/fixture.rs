@@ -2,7 +2,9 @@
 //! be had, and nothing depends on time.
 
 use std::collections::BTreeMap;
+use std::io;
 use std::net::SocketAddr;
+use std::sync::Mutex;
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
@@ -16,7 +18,7 @@ use proto::internal::{PingSlaveMessage, ReregisterSlaveMessage, StatusUpdate, St
 use proto::v1::agent_info::Capability;
 use proto::v1::{self, TaskStatus};
 use replicated_log::LogPosition;
-use seams::Seams;
+use seams::{BoxStream, Listener, Network, Seams, TokioNetwork};
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 use uuid::Uuid;
@@ -105,6 +107,30 @@ pub(crate) async fn master() -> Master {
 
 /// The first master of a cluster of `voters`, none of which ever starts but this one.
 pub(crate) async fn master_among(voters: u64, config: MasterConfig) -> Master {
+    master_over(Seams::real(), voters, config).await
+}
+
+/// Plain TCP that reports what a test sets, as TLS would.
+#[derive(Debug, Default)]
+pub(crate) struct Reporting {
+    pub(crate) handshake_delay: Mutex<Duration>,
+}
+
+impl Network for Reporting {
+    fn listen(&self, address: SocketAddr) -> BoxFuture<'_, io::Result<Box<dyn Listener>>> {
+        TokioNetwork.listen(address)
+    }
+
+    fn connect<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<BoxStream>> {
+        TokioNetwork.connect(address)
+    }
+
+    fn handshake_delay(&self) -> Duration {
+        *self.handshake_delay.lock().unwrap()
+    }
+}
+
+pub(crate) async fn master_over(seams: Seams, voters: u64, config: MasterConfig) -> Master {
     let initial_cluster: BTreeMap<_, _> = (1..=voters).map(|id| (id, test_ports::free_port())).collect();
     let config = MasterConfig {
         port: 0,
@@ -115,7 +141,7 @@ pub(crate) async fn master_among(voters: u64, config: MasterConfig) -> Master {
             .collect(),
         ..config
     };
-    Master::open(config, Seams::real()).await.unwrap()
+    Master::open(config, seams).await.unwrap()
 }
 
 pub(crate) fn status_update(agent_id: &AgentId, from: &Upid) -> Message {

@@ -228,6 +228,11 @@ impl Leadership {
         self.tenure.confirm(moment);
     }
 
+    /// How long messages of agents have been waiting for the actor.
+    pub(crate) fn note_delay(&mut self, delay: Duration) {
+        self.outage.backlog.note(delay, Instant::now());
+    }
+
     /// Each needs one [`Input::Reconcile`](crate::actor::Input::Reconcile).
     pub(crate) fn take_deferred_reconciliations(&mut self) -> impl Iterator<Item = FrameworkId> + use<> {
         self.frameworks.take_deferred().into_iter()

@@ -187,3 +187,17 @@ fn the_queue_is_full_at_its_limit_until_an_input_is_taken() {
     }
     assert!(bench.queue.is_full() && bench.serve(1).len() == 1 && !bench.queue.is_full());
 }
+
+#[tokio::test(start_paused = true)]
+async fn the_delay_of_agents_is_not_that_of_a_framework() {
+    let (mut bench, second) = (Bench::new(), Duration::from_secs(1));
+    for kind in [Kind::Pong, Kind::Report] {
+        bench.send(0, Kind::Update(0));
+        tokio::time::advance(second).await;
+        bench.send(1, kind);
+        tokio::time::advance(second).await;
+        assert_eq!(bench.queue.delay_of_agents(), second);
+        bench.serve(2);
+        assert_eq!(bench.queue.delay_of_agents(), Duration::ZERO);
+    }
+}

@@ -75,12 +75,14 @@ impl RemovalHandler<'_> {
         pid.is_some_and(|pid| self.agents.unregistered.protects(&pid, now))
     }
 
-    /// Errors: removals are suspended, the agent is locked out, or too many agents were marked lately; try again then.
+    /// Errors: removals are suspended, the agent is locked out or may be waiting for the leader, or too many agents were marked lately; try again then.
     pub(super) fn mark_unreachable(&mut self, agent_id: &AgentId, why: &str, now: Instant) -> Result<(), Instant> {
         if self.agents.get(agent_id).is_some_and(|agent| agent.is_removing()) {
             return Ok(());
         }
-        if self.outage.suspends_removals() || self.is_locked_out(agent_id, now) {
+        let mut backlog = self.outage.backlog;
+        backlog.note(self.context.seams.network.handshake_delay(), now);
+        if self.outage.suspends_removals() || backlog.excuses_agents(now) || self.is_locked_out(agent_id, now) {
             return Err(now + self.context.config.agent_ping_timeout);
         }
         if let Some(limit) = self.context.config.agent_removal_rate_limit {

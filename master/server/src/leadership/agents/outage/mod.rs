@@ -4,6 +4,7 @@
 //! framework therefore consults [`Outage`](crate::leadership::Outage). The suspension needs no time limit: without agents, no task can be
 //! killed or replaced anyway. Nor is it replicated: a new leader restarts all timers, and notices the silence before they expire.
 
+mod backlog;
 pub(crate) mod state;
 
 use std::sync::Arc;
@@ -27,6 +28,8 @@ const CHECK_INTERVAL_MIN: Duration = Duration::from_millis(10);
 const ONGOING: &str = "removals of agents and frameworks are suspended because no agent responds; check the masters' \
     network, or use `mesoraft agents gone` and `mesoraft frameworks teardown` for those that will not return";
 const RECOVERING: &str = "removals of agents and frameworks are suspended while they return after an outage";
+const BACKLOG: &str = "removals of agents are suspended because they have to wait for the leader; if this lasts, look for \
+    a flood of connections, or give the masters more CPU";
 
 /// For `mesoraft status`.
 pub(crate) fn warning(context: &Context) -> Option<String> {
@@ -43,6 +46,9 @@ impl OutageHandler<'_> {
 
     pub(crate) fn check_outage(&mut self, now: Instant) {
         self.schedule_outage_check(now);
+        self.outage
+            .backlog
+            .note(self.context.seams.network.handshake_delay(), now);
         if self.outage.check(self.agents.take_heard()) {
             self.probe_agents();
         }
@@ -61,6 +67,8 @@ impl OutageHandler<'_> {
             true => Some(ONGOING),
             false => (self.outage.suspends_removals() && self.misses_a_peer()).then_some(RECOVERING),
         };
+        let is_behind = self.outage.backlog.excuses_agents(now) && self.misses_an_agent();
+        let warning = warning.or(is_behind.then_some(BACKLOG));
         self.context.outage_warning.store(warning.map(Arc::new));
     }
 
@@ -102,8 +110,12 @@ impl OutageHandler<'_> {
         })
     }
 
-    fn misses_a_peer(&self) -> bool {
+    fn misses_an_agent(&self) -> bool {
         self.registry.agents().any(|agent| !self.agents.is_connected(&agent.id))
+    }
+
+    fn misses_a_peer(&self) -> bool {
+        self.misses_an_agent()
             || (self.frameworks.iter()).any(|(_, it)| !it.is_subscribed() && self.outage.protects(it.connected_at()))
     }
 }

@@ -4,6 +4,8 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
+use super::backlog::Backlog;
+
 /// Checks without a word from any agent after which some are pinged. Counting checks holds a pause of the leader against nobody.
 const CHECKS_TO_PROBE: u32 = 2;
 /// The same after which the fleet is silent.
@@ -26,6 +28,7 @@ enum Phase {
 pub(crate) struct Outage {
     quiet_checks: u32,
     phase: Phase,
+    pub(crate) backlog: Backlog,
 }
 
 impl Outage {

@@ -7,7 +7,7 @@ use master_core::{Encoded, Timestamp};
 use proto::v1::TaskState;
 
 use super::*;
-use crate::leadership::fixture::{Led, Listening, admitted, master_among};
+use crate::leadership::fixture::{Led, Listening, Reporting, admitted, master_over};
 use crate::leadership::frameworks::stream::MediaType;
 use crate::{Master, MasterConfig};
 
@@ -18,6 +18,7 @@ struct Fleet {
     framework_id: FrameworkId,
     events: Option<tokio::sync::mpsc::Receiver<libprocess::StreamItem>>,
     now: Instant,
+    network: Arc<Reporting>,
     master: Master,
 }
 
@@ -40,7 +41,8 @@ impl Fleet {
             registry_max_agent_age: Some(Duration::from_secs(60)),
             ..MasterConfig::default()
         };
-        let master = master_among(2, config).await;
+        let network = Arc::new(Reporting::default());
+        let master = master_over(seams::Seams::real().with_network(network.clone()), 2, config).await;
         let led = Led::new(master.context(), log);
         let mut fleet = Fleet {
             led,
@@ -48,6 +50,7 @@ impl Fleet {
             framework_id,
             events: None,
             now: Instant::now(),
+            network,
             master,
         };
         (0..size.into()).for_each(|index| fleet.connect(index));
@@ -93,6 +96,10 @@ impl Fleet {
         }
         let registry = &self.led.log.registry;
         (registry.agent_count(), registry.frameworks().count())
+    }
+
+    fn delay_handshakes(&self, seconds: u64) {
+        *self.network.handshake_delay.lock().unwrap() = Duration::from_secs(seconds);
     }
 
     fn warning(&self) -> Option<String> {
@@ -192,4 +199,54 @@ fn a_peer_that_has_returned_is_no_longer_protected() {
     outage.begin(at(1));
     outage.end(at(2));
     assert!(outage.protects(Some(at(0))) && !outage.protects(Some(at(3))));
+}
+
+#[tokio::test]
+async fn no_agent_is_removed_while_it_may_wait_for_the_leader_or_for_its_next_attempt() {
+    for fails_over in [false, true] {
+        let mut fleet = Fleet::start(3, 1e6).await;
+        if fails_over {
+            fleet.led = Led::new(fleet.master.context(), fleet.led.log.clone());
+            fleet.connect(0);
+        }
+        for (id, _) in &fleet.agents[1..] {
+            fleet.led.leadership.agent_handler().disconnect_agent(id);
+        }
+        fleet.delay_handshakes(5);
+        assert_eq!(fleet.pass(700, 1).0, 3);
+        assert_eq!(fleet.warning().as_deref(), Some(BACKLOG));
+        fleet.delay_handshakes(0);
+        assert_eq!(fleet.pass(70, 1).0, 3);
+        fleet.connect(1);
+        assert_eq!((fleet.pass(25, 2).0, fleet.warning()), (2, None));
+        fleet.end().await;
+    }
+}
+
+#[tokio::test]
+async fn short_delays_now_and_then_keep_no_dead_agent() {
+    let mut fleet = Fleet::start(3, 1e6).await;
+    for _ in 0..5 {
+        fleet.delay_handshakes(1);
+        fleet.pass(2, 2);
+        fleet.delay_handshakes(0);
+        fleet.pass(20, 2);
+    }
+    assert_eq!(fleet.pass(0, 2).0, 2);
+    fleet.end().await;
+}
+
+#[tokio::test]
+async fn no_agent_is_removed_while_its_pongs_may_wait_for_the_actor() {
+    let mut fleet = Fleet::start(3, 1e6).await;
+    assert_eq!(fleet.pass(60, 2).0, 3);
+    fleet
+        .led
+        .leadership
+        .outage
+        .backlog
+        .note(Duration::from_secs(30), fleet.now);
+    assert_eq!(fleet.pass(55, 2).0, 3);
+    assert_eq!(fleet.pass(25, 2).0, 2);
+    fleet.end().await;
 }
