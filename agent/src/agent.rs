@@ -6,7 +6,7 @@ use std::net::{Ipv4Addr, SocketAddr, SocketAddrV4};
 use std::sync::Arc;
 use std::time::Duration;
 
-use client::MasterList;
+use client::{LeaderFinder, MasterList};
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, select};
 use libprocess::{Limits, Links, Server, Upid};
@@ -199,6 +199,7 @@ impl Agent {
         let (leader_sender, leaders) = mpsc::channel(SIGNALS_MAX);
         let (suspicion, suspicions) = mpsc::channel(SIGNALS_MAX);
         let links = Links::new(seams.clone(), own, exited_sender);
+        let finder = LeaderFinder::new(&masters, seams.clone()).sharing_with(&links);
         let authentication = Authentication::new(&config, pid.clone()).map(|it| it.claiming(&seams, &info.hostname));
         let credentials = CredentialsHandle {
             own: authentication
@@ -228,7 +229,7 @@ impl Agent {
             actor.end_everything();
         }
         let saving = members::keep(&masters, actor.host().files(), &layout, inputs_sender.clone());
-        let following = detector::follow(masters, seams, suspicions, suspicion, leader_sender);
+        let following = detector::follow(finder, seams, suspicions, suspicion, leader_sender);
         let detector = (!cleans_up).then(|| seams::spawn(select(Box::pin(following), saving).map(drop)));
         let inbox = Inbox {
             inputs,

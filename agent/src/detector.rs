@@ -33,13 +33,12 @@ pub(crate) struct Leader {
 
 /// Runs until nobody listens.
 pub(crate) async fn follow(
-    masters: MasterList,
+    finder: LeaderFinder,
     seams: Seams,
     mut suspicions: mpsc::Receiver<String>,
     suspicion: mpsc::Sender<String>,
     leaders: mpsc::Sender<Leader>,
 ) {
-    let finder = LeaderFinder::new(&masters, seams.clone()).for_links(1);
     let mut changes = finder.changes();
     let mut limit = GET_MASTER_TIMEOUT_MIN;
     loop {
@@ -144,7 +143,8 @@ mod tests {
             let (seams, listen) = (simulation::seams(1), "0.0.0.0:5050".parse()?);
             let _server = Server::start(seams.clone(), listen, Limits::default(), Arc::new(DistantLeader)).await?;
             let ((suspicion, suspicions), (found, mut leaders)) = (mpsc::channel(1), mpsc::channel(1));
-            tokio::spawn(follow("host:5050".parse()?, seams, suspicions, suspicion, found));
+            let finder = LeaderFinder::new(&"host:5050".parse()?, seams.clone()).for_links(1);
+            tokio::spawn(follow(finder, seams, suspicions, suspicion, found));
             assert_eq!(leaders.recv().await.unwrap().pid.to_string(), "master@10.0.0.1:5050");
             Ok(())
         });

@@ -128,6 +128,10 @@ impl Http {
         }
     }
 
+    pub(crate) fn share_connections(&self, links: &libprocess::Links) {
+        links.share_connections(&self.client);
+    }
+
     /// The same client, which uses no gateway.
     pub(crate) fn direct(&self) -> Self {
         Http {

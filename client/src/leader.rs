@@ -20,7 +20,7 @@ use std::time::Duration;
 
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
-use libprocess::{Request, Spares};
+use libprocess::{Links, Request, Spares};
 use recurring::{Recurring, WORTH_SAYING};
 use seams::{Peek, PeekAndUpdate, Seams};
 use tokio::sync::{mpsc, watch};
@@ -63,6 +63,8 @@ pub struct LeaderFinder {
     leaderless: Arc<Mutex<Recurring>>,
     /// Links go to the address in a pid, requests to the one that redirects name.
     is_for_links: bool,
+    /// See [`LeaderFinder::sharing_with`].
+    shares_connections: bool,
     spares: Arc<Mutex<Spares<String>>>,
     long_poll: Arc<Mutex<Option<LongPoll>>>,
 }
@@ -101,6 +103,7 @@ impl LeaderFinder {
             book: Arc::new(Mutex::new(AddressBook::new(masters))),
             directory: directory.map(|url| Directory::new(url.clone(), seams.clone())),
             is_for_links: false,
+            shares_connections: false,
             // The second connection to a new leader is the one on which it was asked who leads.
             spares: Arc::new(Mutex::new(Spares::new(&seams, 1))),
             http,
@@ -118,6 +121,17 @@ impl LeaderFinder {
         self.is_for_links = true;
         self.spares = Arc::new(Mutex::new(Spares::new(&self.seams, links)));
         self
+    }
+
+    /// Like [`LeaderFinder::for_links`] for one link. Over TLS, the connection on which a master is asked who leads becomes
+    /// the link to it, so only a master that is asked at another address than that of its pid needs a spare.
+    #[must_use]
+    pub fn sharing_with(mut self, links: &Links) -> Self {
+        self.shares_connections = self.seams.network.tls_statistics().is_some();
+        if self.shares_connections {
+            self.http.share_connections(links);
+        }
+        self.for_links(1)
     }
 
     /// The address in the pid of the master that is named `host:port` as the leader, if that is known without asking it.
@@ -152,10 +166,14 @@ impl LeaderFinder {
             true => member.address.to_string(),
             false => member.name.clone(),
         };
-        let successors = match self.masters.is_behind_gateway() {
+        let mut successors = match self.masters.is_behind_gateway() {
             true => BTreeSet::new(),
             false => self.book().successors(leader, address),
         };
+        if self.shares_connections && !successors.is_empty() {
+            let asked = self.book().endpoints();
+            successors.retain(|it| !asked.contains(it));
+        }
         self.spares
             .lock()
             .unwrap_or_else(PoisonError::into_inner)

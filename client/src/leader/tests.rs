@@ -42,6 +42,10 @@ impl Network for Recording {
         self.0.lock().unwrap().push(Arc::downgrade(&guard));
         Some(Box::new(guard))
     }
+
+    fn tls_statistics(&self) -> Option<seams::TlsStatistics> {
+        Some(Default::default())
+    }
 }
 
 #[tokio::test]
@@ -60,6 +64,22 @@ async fn spares_are_kept_to_the_masters_that_do_not_lead() {
     }
     drop(finder);
     assert!(network.spares().is_empty());
+}
+
+#[tokio::test]
+async fn a_finder_that_shares_its_connections_keeps_a_spare_only_to_a_master_that_it_asks_by_name() {
+    let first = FakeMaster::start(Leads::Itself).await;
+    let second = FakeMaster::start(Leads::Other(first.address())).await;
+    let by_name = second.address().replace("127.0.0.1", "localhost");
+    for (endpoint, spares) in [(second.address(), vec![]), (by_name, vec![second.address()])] {
+        let network = Arc::new(Recording::default());
+        let seams = Seams::real().with_network(network.clone());
+        let links = Links::new(seams.clone(), "127.0.0.1:1".parse().unwrap(), mpsc::channel(1).0);
+        let finder = LeaderFinder::new(&endpoint.parse().unwrap(), seams).sharing_with(&links);
+        finder.ask(&endpoint).await.unwrap();
+        let _vigil = Vigil::over(&first.address(), &finder);
+        assert_eq!(network.spares(), spares);
+    }
 }
 
 #[tokio::test]

@@ -15,12 +15,15 @@ use crate::upid::{EMPTY_UPID, Upid};
 /// What a `User-Agent` of a message begins with.
 const USER_AGENT_PREFIX: &str = "libprocess/";
 
+/// Asks for no `202`. Senders discard it anyway, and it doubles the packets and system calls of a message.
+const NO_RESPONSE_HEADER: &str = "Mesoraft-No-Response";
+
 /// Writes the request that carries a message, byte for byte as Mesos does. `from` is the text of the sender's UPID.
 pub fn encode_message(from: &str, to: &Upid, name: &str, body: &[u8], out: &mut BytesMut) {
     encode_with_token(from, to, name, body, None, out);
 }
 
-/// The same with one more header, if there is a token.
+/// The same with two more headers, if there is a token.
 pub(crate) fn encode_with_token(
     from: &str,
     to: &Upid,
@@ -29,7 +32,7 @@ pub(crate) fn encode_with_token(
     token: Option<Token>,
     out: &mut BytesMut,
 ) {
-    let fixed = 232;
+    let fixed = 260;
     out.reserve(fixed + to.id.len() + name.len() + 2 * from.len() + body.len());
     for part in [
         "POST /",
@@ -48,7 +51,10 @@ pub(crate) fn encode_with_token(
         out,
     );
     if let Some(token) = token {
-        put_text(format_args!("{TOKEN_HEADER}: {}\r\n", token.expose()), out);
+        put_text(
+            format_args!("{TOKEN_HEADER}: {}\r\n{NO_RESPONSE_HEADER}: 1\r\n", token.expose()),
+            out,
+        );
     }
     if body.is_empty() {
         out.put_slice(b"\r\n");
@@ -84,6 +90,10 @@ pub(crate) fn sender(head: &RequestHead) -> Option<Upid> {
 /// The token of a message; `None` also if it is malformed.
 pub(crate) fn token(head: &RequestHead) -> Option<Token> {
     Token::parse(head.headers.get(TOKEN_HEADER)?)
+}
+
+pub(crate) fn wants_response(head: &RequestHead) -> bool {
+    !head.headers.contains(NO_RESPONSE_HEADER)
 }
 
 /// What to answer to a message whose sender does not live at the address that it comes from, in the words of Mesos.

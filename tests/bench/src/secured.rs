@@ -31,7 +31,7 @@ pub fn masters(cluster: &Cluster) -> Result<MasterList> {
 }
 
 /// Waits until a cluster with TLS is as ready for a failover as one that has run for a while: followers have their spare
-/// connections to so many addresses of agents, and the cluster's own agents have theirs to the followers.
+/// connections to so many addresses of agents.
 pub fn wait_for_spares(cluster: &mut Cluster, addresses: usize) -> Result<()> {
     if cluster.pki().is_none() {
         return Ok(());
@@ -39,11 +39,9 @@ pub fn wait_for_spares(cluster: &mut Cluster, addresses: usize) -> Result<()> {
     wait_for_slowly("spare connections are open", SPARES_MAX, || {
         let leader = cluster.wait_for_leader()?;
         let followers = (0..cluster.masters.len()).filter(|index| *index != leader);
-        let followers = followers.map(|index| (cluster.port(index), addresses));
-        let agents = (0..cluster.agents.len()).map(|index| (cluster.agent_port(index), cluster.masters.len() - 1));
-        for (port, wanted) in followers.chain(agents) {
+        for port in followers.map(|index| cluster.port(index)) {
             let open = metric(port, "tls/spare_connections")?;
-            ensure!(open >= wanted as f64, "port {port} has {open} of {wanted}");
+            ensure!(open >= addresses as f64, "port {port} has {open} of {addresses}");
         }
         Ok(Some(()))
     })

@@ -17,19 +17,23 @@ fn sum(ports: &[u16], name: &str) -> Result<usize> {
     ports.iter().map(value).sum()
 }
 
-/// Twice, so that the spares of a restarted master and those to it are used as well.
+/// Twice, so that the connections of a restarted master and those to it are used as well.
 fn fail_over(builder: Builder) -> Result<()> {
     let mut cluster = builder.tls().agents(AGENTS).start()?;
     let agents: Vec<u16> = (0..AGENTS).map(|index| cluster.agent_port(index)).collect();
+    // One to each master.
+    let mut expected = 3 * AGENTS;
     for _ in 0..2 {
-        let (old, followers) = wait_for_slowly("all spare connections are open", PATIENCE, || {
+        let (old, followers) = wait_for_slowly("all connections are open", PATIENCE, || {
             let leader = cluster.wait_for_leader()?;
             let followers = (0..3).filter(|index| *index != leader);
             let followers: Vec<u16> = followers.map(|index| cluster.port(index)).collect();
-            for ports in [&followers, &agents] {
-                let spares = sum(ports, "tls/spare_connections")?;
-                ensure!(spares == 2 * AGENTS, "{ports:?} have {spares}");
-            }
+            let (spares, initiated) = (sum(&followers, "tls/spare_connections")?, sum(&agents, INITIATED)?);
+            ensure!(spares == 2 * AGENTS, "the followers have {spares} spares");
+            ensure!(
+                initiated >= expected,
+                "the agents have opened {initiated} of {expected}"
+            );
             Ok(Some((leader, followers)))
         })?;
         let (of_masters, of_agents) = (sum(&followers, INITIATED)?, sum(&agents, INITIATED)?);
@@ -48,9 +52,11 @@ fn fail_over(builder: Builder) -> Result<()> {
 
         let to_agents = sum(&followers, INITIATED)? - of_masters;
         ensure!(to_agents == 0, "{to_agents} handshakes from masters to agents");
-        // An agent that is polling the next leader at the moment of the kill needs one more connection.
         let to_masters = sum(&agents, INITIATED)? - of_agents;
-        ensure!(to_masters < AGENTS, "{to_masters} handshakes from agents to masters");
+        ensure!(to_masters == 0, "{to_masters} handshakes from agents to masters");
+        let accepted = sum(&followers, "master/slave_tickets_accepted")? - accepted;
+        ensure!(accepted == tickets, "{accepted} agents have used a ticket");
+        expected = of_agents + AGENTS;
         cluster.masters[old].start()?;
     }
     cluster.passed()

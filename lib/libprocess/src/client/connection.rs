@@ -19,7 +19,7 @@ const READ_BYTES: usize = 16 * 1024;
 
 pub(super) struct ClientConnection {
     pub(super) address: String,
-    stream: BoxStream,
+    pub(super) stream: BoxStream,
     /// Received, not yet taken.
     pub(super) input: BytesMut,
 }

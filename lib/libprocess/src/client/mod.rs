@@ -14,7 +14,7 @@ use std::io;
 use std::sync::Arc;
 
 use bytes::{BufMut, Bytes, BytesMut};
-use seams::Seams;
+use seams::{BoxStream, Seams};
 use tokio::sync::mpsc;
 
 pub use self::body::BodyReader;
@@ -195,6 +195,7 @@ impl HttpClient {
     ///
     /// Cancel safety: a dropped future closes the connection; the request may have been carried out.
     pub async fn request(&self, address: &str, request: Request) -> Result<Response, ClientError> {
+        let _turn = self.pool.turn(address).await;
         let mut connection = self.idle_or_new(address).await?;
         let sent = connection
             .send(request.encode_head(address, false), request.body.clone())
@@ -234,6 +235,16 @@ impl HttpClient {
             headers: head.headers,
             body: BodyReader::new(connection, head.framing, None),
         })
+    }
+
+    pub(crate) fn take_turns(&self) {
+        self.pool.take_turns();
+    }
+
+    /// Gives up its connection to `address`, after the request that is using it.
+    pub(crate) async fn hand_over(&self, address: &str) -> Option<BoxStream> {
+        let _turn = self.pool.turn(address).await;
+        Some(self.pool.take(address)?.stream)
     }
 
     async fn idle_or_new(&self, address: &str) -> Result<ClientConnection, ClientError> {

@@ -1,7 +1,10 @@
 //! Idle connections, bounded in number.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::time::Duration;
+
+use tokio::sync::OwnedMutexGuard;
 
 use super::connection::ClientConnection;
 
@@ -11,9 +14,16 @@ const IDLE_PER_ADDRESS_MAX: usize = 8;
 /// Most idle connections in all; beyond, connections are closed after use.
 const IDLE_MAX: usize = 512;
 
+/// Longest wait for a connection that is in use. It may be dead, and a new one may work.
+const TURN_TIMEOUT: Duration = Duration::from_secs(3);
+
+type Turns = BTreeMap<String, Arc<tokio::sync::Mutex<()>>>;
+
 #[derive(Debug, Default)]
 pub(super) struct Pool {
     idle: Mutex<Idle>,
+    /// Set if the users of an address wait for its one connection.
+    turns: OnceLock<Mutex<Turns>>,
 }
 
 #[derive(Debug, Default)]
@@ -23,6 +33,22 @@ struct Idle {
 }
 
 impl Pool {
+    pub(super) fn take_turns(&self) {
+        self.turns.get_or_init(Mutex::default);
+    }
+
+    /// Waits until the earlier users of the address are done, if they take turns.
+    pub(super) async fn turn(&self, address: &str) -> Option<OwnedMutexGuard<()>> {
+        let turn = {
+            let mut turns = self.turns.get()?.lock().unwrap_or_else(PoisonError::into_inner);
+            turns.retain(|_, it| Arc::strong_count(it) > 1);
+            turns.entry(address.to_owned()).or_default().clone()
+        };
+        Box::pin(tokio::time::timeout(TURN_TIMEOUT, turn.lock_owned()))
+            .await
+            .ok()
+    }
+
     /// An idle connection that the peer has not closed; the one used last, for it is the likeliest to be open.
     pub(super) fn take(&self, address: &str) -> Option<ClientConnection> {
         let mut idle = self.idle.lock().unwrap_or_else(PoisonError::into_inner);

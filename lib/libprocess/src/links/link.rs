@@ -42,7 +42,8 @@ pub(super) async fn run(shared: Arc<Shared>, address: SocketAddrV4, generation: 
 }
 
 async fn drive(shared: &Shared, address: SocketAddrV4, queue: &Queue) -> io::Result<()> {
-    let mut connection = connect(shared, address).await?;
+    // Boxed: tens of thousands of idle links need no room for a handshake.
+    let mut connection = Box::pin(take_over_or_connect(shared, address)).await?;
     let mut farewell = pin!(None::<Sleep>);
     poll_fn(|context| {
         // Registered before anything is looked at, so that no change is missed.
@@ -61,6 +62,15 @@ async fn drive(shared: &Shared, address: SocketAddrV4, queue: &Queue) -> io::Res
     })
     .await?;
     connection.stream.shutdown().await
+}
+
+async fn take_over_or_connect(shared: &Shared, address: SocketAddrV4) -> io::Result<Sending> {
+    if let Some(client) = shared.client.get()
+        && let Some(stream) = client.hand_over(&address.to_string()).await
+    {
+        return Ok(Sending::new(stream));
+    }
+    connect(shared, address).await
 }
 
 /// Connects within the time allowed. A peer that cannot be reached is named in the log: it may well reach us, and wait in vain.

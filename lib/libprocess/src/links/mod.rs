@@ -16,7 +16,7 @@ mod temporary;
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddrV4;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -28,6 +28,7 @@ use tracing::{debug, warn};
 use self::parked::Parked;
 use self::queue::Queue;
 use self::temporary::Destination;
+use crate::client::HttpClient;
 use crate::message::encode_with_token;
 use crate::token::Token;
 use crate::upid::Upid;
@@ -84,6 +85,8 @@ struct Shared {
     exited: mpsc::Sender<Exited>,
     table: Mutex<Table>,
     parked: Parked,
+    /// See [`Links::share_connections`].
+    client: OnceLock<HttpClient>,
     /// Whom no connection can be made to.
     unreachable: Mutex<RecurringBy<SocketAddrV4>>,
 }
@@ -113,6 +116,7 @@ impl Links {
         let has_tls = seams.network.tls_statistics().is_some();
         let shared = Shared {
             parked: Parked::new(if has_tls { PARKED_MAX } else { 0 }),
+            client: OnceLock::new(),
             seams,
             self_address,
             at_self: format!("@{self_address}"),
@@ -156,6 +160,12 @@ impl Links {
                 generation
             }
         }
+    }
+
+    /// From now on a new link takes over the connection that `client` has to its address, which saves a handshake. The
+    /// requests of `client` to one address wait for each other, so they have to be short. Only the first call counts.
+    pub fn share_connections(&self, client: &HttpClient) {
+        self.owner.shared.client.get_or_init(|| client.clone()).take_turns();
     }
 
     /// Allows this many more temporary connections. A whole fleet authenticates at once after a failover, before it is linked.

@@ -296,6 +296,9 @@ impl Connection {
             peer: self.peer,
         };
         self.service.deliver_with_token(message, message::token(head)).await;
+        if !message::wants_response(head) && answer_to.keep_alive && !self.control.is_stopping() {
+            return Next::Continue;
+        }
         self.answer(HttpResponse::new(202), answer_to).await
     }
 

@@ -3,7 +3,7 @@
 use std::net::SocketAddrV4;
 
 use bytes::Bytes;
-use libprocess::{Exited, Limits, Links, Upid};
+use libprocess::{Exited, HttpClient, Limits, Links, Request, Token, Upid};
 use seams::Seams;
 use tokio::net::TcpListener;
 use tokio::sync::mpsc;
@@ -259,4 +259,41 @@ async fn each_sender_keeps_its_order_while_links_come_and_go() {
     generations.sort_unstable();
     generations.dedup();
     assert_eq!(generations.len(), count);
+}
+
+#[tokio::test]
+async fn a_link_takes_over_the_connection_of_a_client_after_its_requests() {
+    let ((listener, address), (links, _exited)) = (listener().await, links());
+    let (client, target) = (HttpClient::new(Seams::real()), address.to_string());
+    links.share_connections(&client);
+    let ask = async |path| client.request(&target, Request::get(path)).await.unwrap().status;
+    // Nobody accepts a second connection.
+    let serve = async {
+        let mut raw = Raw(listener.accept().await.unwrap().0);
+        links.link(address);
+        links.send("a", &master_at(address), "last", Bytes::new());
+        for start in ["GET /first ", "GET /second "] {
+            assert!(raw.until("\r\n\r\n").await.starts_with(start));
+            raw.send("HTTP/1.1 307 Temporary Redirect\r\nContent-Length: 0\r\n\r\n")
+                .await;
+        }
+        assert!(raw.until("\r\n\r\n").await.starts_with("POST /master/last "));
+    };
+    let (first, second, ()) = bounded(async { tokio::join!(ask("/first"), ask("/second"), serve) }).await;
+    assert_eq!([first, second], [307; 2]);
+}
+
+#[tokio::test]
+async fn a_message_with_a_token_gets_no_response() {
+    let (mut port, (listener, address), (links, _exited)) = (Port::start().await, listener().await, links());
+    links.link(address);
+    for token in [Some(Token::random(&Seams::real())), None] {
+        links.send_with_token("a", &master_at(address), "X", Bytes::new(), token);
+    }
+    links.unlink(address);
+    let sent = Raw(listener.accept().await.unwrap().0).rest().await;
+    assert_eq!(port.exchange(sent).await.matches("HTTP/1.1 202").count(), 1);
+    for _ in 0..2 {
+        assert_eq!(next(&mut port.messages).await.name, "X");
+    }
 }
