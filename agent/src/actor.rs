@@ -535,7 +535,7 @@ impl Actor {
         }
         // The link may have ended since; the message would go out all the same, but nobody would notice its end.
         self.link_generation = self.links.link(leader.pid.address);
-        self.send(&leader.pid, name, body.into());
+        self.send_registration(&leader.pid, name, body.into(), now);
         // A master that was replaced before it was linked ignores registrations, and no other master may be known to say so.
         if is_exhausted {
             self.suspect();

@@ -8,6 +8,8 @@
 //! told, so the first reply is genuine. If that carries the agent's token, all of the leader's messages do. If not, the leader is
 //! Apache Mesos or an earlier release, and the reply shows the address that it sends from.
 //!
+//! After a failover, a [ticket](credentials::tickets) of the former leader replaces the exchange.
+//!
 //! An attempt that comes to nothing is followed by another after a random time that grows. Source: Mesos
 //! `src/authentication/cram_md5/authenticatee.cpp` and the agent's `authentication_backoff_factor`.
 
@@ -16,6 +18,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
+use bytes::Bytes;
+use credentials::tickets::{self, Return};
 use credentials::{Credential, cram_md5};
 use libprocess::{Message, Token, Upid};
 use prost::Name;
@@ -110,6 +114,8 @@ pub(crate) struct Authentication {
     claimed_host: Option<String>,
     state: State,
     binding: Option<Binding>,
+    /// With the master that has issued it.
+    ticket: Option<(SocketAddrV4, Token)>,
 }
 
 impl Authentication {
@@ -127,6 +133,7 @@ impl Authentication {
             claimed_host: None,
             state: State::Idle,
             binding: None,
+            ticket: None,
         })
     }
 
@@ -151,6 +158,33 @@ impl Authentication {
                 proof: None,
             });
         }
+    }
+
+    /// Keeps the ticket in the leader's response to a registration.
+    pub(crate) fn keep_ticket(&mut self, response: &[u8]) {
+        self.ticket = self
+            .binding
+            .as_ref()
+            .map(|it| it.master)
+            .zip(tickets::attached(response));
+    }
+
+    /// Whether there is a ticket of a former leader, and nothing else has been tried with this one.
+    pub(crate) fn has_ticket(&self) -> bool {
+        let both = self.binding.as_ref().zip(self.ticket);
+        self.attempts == 0 && both.is_some_and(|(binding, (issuer, _))| binding.master != issuer)
+    }
+
+    /// Uses up the ticket for a report. Also returns how long to wait for the response.
+    pub(crate) fn redeem(&mut self, name: &str, report: Bytes) -> Option<(Return, Duration)> {
+        let has_ticket = self.has_ticket();
+        let ((_, ticket), binding) = (self.ticket.take_if(|_| has_ticket)?, self.binding.as_mut()?);
+        binding.proof = Some(Proof::Token);
+        let challenge = tickets::challenge(ticket, binding.master, binding.token);
+        Some((
+            Return::new(&self.credential.load(), &challenge, name, report),
+            self.timeout_min,
+        ))
     }
 
     /// The token for a message to `address`: only the leader is shown it.
@@ -286,7 +320,7 @@ impl Authentication {
         let start = AuthenticationStartMessage {
             mechanism: cram_md5::MECHANISM.to_owned(),
             // Present and empty, as unmodified agents send it.
-            data: Some(bytes::Bytes::new()),
+            data: Some(Bytes::new()),
         };
         Next::Say(self.say(from, &start))
     }

@@ -29,6 +29,7 @@ pub(crate) struct Leader {
     pub(crate) address: String,
     /// How many more attempts to reregister may carry a digest in place of the running tasks.
     pub(crate) digest_attempts: u32,
+    pub(crate) accepts_tickets: bool,
 }
 
 /// Runs until nobody listens.
@@ -55,6 +56,7 @@ pub(crate) async fn follow(
                 if leaders
                     .send(Leader {
                         pid,
+                        accepts_tickets: finder.accepts_tickets(&address),
                         address,
                         digest_attempts,
                     })

@@ -156,6 +156,11 @@ impl LeaderFinder {
         self.book().description(master).is_some_and(|it| it.accepts_digests)
     }
 
+    /// Whether that master has said that it knows the message with which an agent presents a ticket.
+    pub fn accepts_tickets(&self, master: &str) -> bool {
+        self.book().description(master).is_some_and(|it| it.accepts_tickets)
+    }
+
     fn book(&self) -> MutexGuard<'_, AddressBook> {
         self.book.lock().unwrap_or_else(PoisonError::into_inner)
     }

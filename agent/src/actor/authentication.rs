@@ -1,7 +1,9 @@
 //! Between authentication and registration: an agent with a credential proves it first.
 
 use bytes::Bytes;
+use credentials::tickets;
 use libprocess::{Message, Token, Upid};
+use prost::Message as _;
 use tokio::time::Instant;
 
 use super::Actor;
@@ -19,6 +21,9 @@ impl Actor {
             authentication.used();
             return true;
         }
+        if leader.accepts_tickets && authentication.has_ticket() && self.ends_by.is_none() {
+            return true;
+        }
         let (asking, timeout) = authentication.attempt(&leader.pid, self.seams.random_u64(), self.seams.random_u64());
         if let Some(registration) = &mut self.registration {
             registration.put_off(now + timeout);
@@ -26,6 +31,20 @@ impl Actor {
         self.link_generation = self.links.link(leader.pid.address);
         self.say(asking);
         false
+    }
+
+    /// Sends a registration, with the answer to a ticket if that is how the agent authenticates.
+    pub(super) fn send_registration(&mut self, leader: &Upid, name: &str, body: Bytes, now: Instant) {
+        let authentication = self.authentication.as_mut();
+        let Some((mut message, timeout)) = authentication.and_then(|it| it.redeem(name, body.clone())) else {
+            return self.send(leader, name, body);
+        };
+        message.has_open_executor_api = !self.book.authenticates_executors();
+        self.send(leader, tickets::MESSAGE, message.encode_to_vec().into());
+        // A retry is a full exchange, which would add to the work of a leader that is only busy.
+        if let Some(registration) = &mut self.registration {
+            registration.put_off(registration.at().max(now + timeout));
+        }
     }
 
     fn say(&self, saying: Saying) {

@@ -93,6 +93,11 @@ impl Actor {
 
     /// Messages that only the leading master may send.
     fn leader_message(&mut self, message: &Message) -> Result<(), AgentError> {
+        if let (from_master::REGISTERED | from_master::REREGISTERED, Some(authentication)) =
+            (message.name.as_str(), &mut self.authentication)
+        {
+            authentication.keep_ticket(&message.body);
+        }
         match message.name.as_str() {
             from_master::REGISTERED => {
                 if let Some(registered) = decode::<SlaveRegisteredMessage>(message) {
@@ -112,6 +117,11 @@ impl Actor {
             master_core::decide::TaskDigest::MISMATCH => {
                 if let (Some(leader), Some(registration)) = (&mut self.leader, &mut self.registration) {
                     leader.digest_attempts = 0;
+                    registration.put_off(Instant::now());
+                }
+            }
+            credentials::tickets::REJECTED => {
+                if let Some(registration) = &mut self.registration {
                     registration.put_off(Instant::now());
                 }
             }

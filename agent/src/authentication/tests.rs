@@ -178,3 +178,32 @@ fn an_earlier_release_is_recognized_by_its_addresses() {
     let accepted = ["10.0.0.1", "127.0.0.1", "10.0.0.2"].map(|ip| authentication.is_from_leader(&from_host(ip), None));
     assert_eq!(accepted, [true, true, false]);
 }
+
+#[test]
+fn a_ticket_is_used_once_with_another_master_and_only_before_an_exchange() {
+    let [former, next] = ["127.0.0.1:1", "127.0.0.1:2"].map(|it| it.parse().unwrap());
+    let (ticket, own, mut response) = (token(), token(), Vec::new());
+    tickets::attach(ticket, &mut response);
+    let holder = || {
+        let mut authentication = authentication("secret");
+        authentication.follow(former, token());
+        authentication.keep_ticket(&response);
+        authentication.follow(former, token());
+        assert!(!authentication.has_ticket());
+        authentication.follow(next, own);
+        authentication
+    };
+    let (mut first, ping) = (holder(), from(MASTER, "slave(1)", "PingSlaveMessage", ""));
+    let (message, _) = first.redeem("report", Bytes::new()).unwrap();
+    let expected = cram_md5::answer(
+        &first.credential.load(),
+        tickets::challenge(ticket, next, own).as_bytes(),
+    );
+    assert_eq!(message.answer, expected);
+    assert!(first.is_from_leader(&ping, Some(own)) && !first.is_from_leader(&ping, None));
+    assert!(first.redeem("report", Bytes::new()).is_none());
+
+    let mut second = holder();
+    second.attempt(&pid(MASTER), 1, 0);
+    assert!(second.redeem("report", Bytes::new()).is_none());
+}

@@ -25,6 +25,7 @@ const RETIRED_PROBE_INTERVAL: Duration = Duration::from_secs(60);
 pub(super) struct Description {
     pub(super) member: Member,
     pub(super) accepts_digests: bool,
+    pub(super) accepts_tickets: bool,
     heard: Instant,
 }
 
@@ -34,6 +35,7 @@ impl Description {
         Some(Description {
             member: Member::parse(text)?,
             accepts_digests: text.split(' ').any(|word| word == "digests"),
+            accepts_tickets: text.split(' ').any(|word| word == "tickets"),
             heard: Instant::now(),
         })
     }

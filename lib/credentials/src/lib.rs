@@ -6,6 +6,7 @@
 //! | `file.rs` | the two forms of credential files, those of Mesos |
 //! | `cram_md5.rs` | CRAM-MD5: agents and v0 drivers, the secret never travels |
 //! | `sessions.rs` | the conversations in which masters ask for that, and what came of them |
+//! | `tickets.rs` | the same in one message, after a failover |
 //! | `basic.rs` | HTTP basic: the APIs |
 //!
 //! Used by masters, agents and clients. A secret must never reach a log, an error or a debug text: it is a
@@ -18,6 +19,7 @@ mod credential;
 mod file;
 mod keys;
 pub mod sessions;
+pub mod tickets;
 
 pub use basic::{BasicVerifier, basic_authorization, basic_principal};
 pub use credential::{Credential, Credentials};

@@ -186,6 +186,24 @@ impl Sessions {
         })
     }
 
+    /// Takes the answer to the challenge of a [ticket](crate::tickets), unless `client` has or has had a session. A wrong one
+    /// changes nothing.
+    pub fn redeem(&mut self, client: &Upid, challenge: String, answer: &[u8], known: &Credentials) -> bool {
+        let cram_md5::Verdict::Proved(principal) = cram_md5::verify(known, challenge.as_bytes(), answer) else {
+            return false;
+        };
+        let is_new = self.clients.len() < CLIENTS_MAX && !self.clients.contains_key(&client_of(client));
+        if is_new {
+            let proof = cram_md5::Proof {
+                principal: principal.into(),
+                challenge,
+                answer: answer.to_vec(),
+            };
+            self.clients.insert(client_of(client), State::Proved(proof));
+        }
+        is_new
+    }
+
     /// Whether any session is open.
     pub fn has_open(&self) -> bool {
         !self.open.is_empty()

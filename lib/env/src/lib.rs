@@ -101,6 +101,11 @@ pub trait Network: Send + Sync + Debug + 'static {
         None
     }
 
+    /// Whether a spare connection to `address` is open now.
+    fn has_spare(&self, _address: &str) -> bool {
+        false
+    }
+
     /// Opens no spare connection for this long. Those that are open stay.
     fn postpone_spares(&self, _pause: Duration) {}
 

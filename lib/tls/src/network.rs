@@ -294,6 +294,10 @@ impl Network for TlsNetwork {
         Some(self.spares.keep(address))
     }
 
+    fn has_spare(&self, address: &str) -> bool {
+        self.spares.has(address)
+    }
+
     fn postpone_spares(&self, pause: Duration) {
         self.spares.postpone(pause);
     }

@@ -5,6 +5,7 @@
 
 use std::collections::BTreeMap;
 use std::future::poll_fn;
+use std::ops::RangeInclusive;
 use std::pin::{Pin, pin};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -40,6 +41,10 @@ const LINGER: Duration = Duration::from_secs(30);
 
 /// The address, and a number that tells apart the spares to it.
 type Key = (String, u64);
+
+fn keys_of(address: &str) -> RangeInclusive<Key> {
+    (address.to_owned(), 0)..=(address.to_owned(), u64::MAX)
+}
 
 /// A connection with the reloads of certificates since, or the longest delay before the next attempt.
 type Attempt = Result<(BoxStream, watch::Receiver<()>), Duration>;
@@ -80,6 +85,10 @@ impl Spares {
         self.open().len()
     }
 
+    pub(crate) fn has(&self, address: &str) -> bool {
+        self.open().range(keys_of(address)).next().is_some()
+    }
+
     pub(crate) fn postpone(&self, pause: Duration) {
         *self.not_before.lock().unwrap_or_else(PoisonError::into_inner) = Instant::now() + pause;
     }
@@ -91,7 +100,7 @@ impl Spares {
 
     /// An open connection to `address`, if there is one.
     pub(crate) fn take(&self, address: &str) -> Option<BoxStream> {
-        let to_address = (address.to_owned(), 0)..=(address.to_owned(), u64::MAX);
+        let to_address = keys_of(address);
         let mut open = self.open();
         loop {
             let key = open.range(to_address.clone()).next()?.0.clone();

@@ -52,6 +52,10 @@ pub(crate) enum Event {
     DigestMatched,
     /// The agent was asked for its full report instead.
     DigestRejected,
+    /// An agent has authenticated with a ticket.
+    TicketAccepted,
+    /// It was asked for the full exchange instead.
+    TicketRejected,
     /// A task that its agent should have was sent to it again.
     LaunchRedelivered,
     /// A kill that its agent has not carried out was sent to it again.
@@ -104,7 +108,7 @@ pub(crate) enum Event {
 
 impl Event {
     /// The metrics, in the order of the variants. Those from `slave_registrations` on, and `slave_reregistrations`, are Mesos's.
-    const NAMES: [&'static str; 31] = [
+    const NAMES: [&'static str; 33] = [
         "master/leaderships_begun",
         "master/leaderships_ended",
         "master/slaves_nudged",
@@ -112,6 +116,8 @@ impl Event {
         "master/slave_reregistrations_recovered",
         "master/slave_digests_matched",
         "master/slave_digests_rejected",
+        "master/slave_tickets_accepted",
+        "master/slave_tickets_rejected",
         "master/launches_redelivered",
         "master/kills_redelivered",
         "master/requests_missed",

@@ -1,9 +1,12 @@
 //! A failover uses connections that were opened before it.
 
+use std::path::Path;
+
 use anyhow::{Context, Result, ensure};
 use cluster_tests::cluster::{Builder, Cluster, PATIENCE};
 use cluster_tests::http;
 use cluster_tests::wait::wait_for_slowly;
+use tempfile::NamedTempFile;
 
 const AGENTS: usize = 3;
 const INITIATED: &str = "tls/handshakes_initiated";
@@ -18,7 +21,7 @@ fn sum(ports: &[u16], name: &str) -> Result<usize> {
 }
 
 /// Twice, so that the connections of a restarted master and those to it are used as well.
-fn fail_over(builder: Builder) -> Result<()> {
+fn fail_over(builder: Builder, tickets: usize) -> Result<()> {
     let mut cluster = builder.tls().agents(AGENTS).start()?;
     let agents: Vec<u16> = (0..AGENTS).map(|index| cluster.agent_port(index)).collect();
     // One to each master.
@@ -42,6 +45,7 @@ fn fail_over(builder: Builder) -> Result<()> {
             "handshakes are not counted"
         );
 
+        let accepted = sum(&followers, "master/slave_tickets_accepted")?;
         cluster.masters[old].kill9()?;
         cluster.wait_for_other_leader(old)?;
         wait_for_slowly("the agents are back", PATIENCE, || {
@@ -64,19 +68,28 @@ fn fail_over(builder: Builder) -> Result<()> {
 
 #[test]
 fn agents_come_back_without_handshakes() -> Result<()> {
-    fail_over(Cluster::builder())
+    fail_over(Cluster::builder(), 0)
+}
+
+fn authenticating(credentials: &Path) -> Result<Builder> {
+    std::fs::write(credentials, "agent secret\n")?;
+    let path = credentials.display();
+    Ok(Cluster::builder()
+        .master_flag("--authenticate_agents")
+        .master_flag(&format!("--credentials={path}"))
+        .agent_flag(&format!("--credential={path}")))
 }
 
 #[test]
 fn agents_authenticate_without_handshakes_at_masters_with_host_names() -> Result<()> {
-    let file = tempfile::NamedTempFile::new()?;
-    std::fs::write(&file, "agent secret\n")?;
-    let path = file.path().display();
-    fail_over(
-        Cluster::builder()
-            .master_flag("--hostname=localhost")
-            .master_flag("--authenticate_agents")
-            .master_flag(&format!("--credentials={path}"))
-            .agent_flag(&format!("--credential={path}")),
-    )
+    let file = NamedTempFile::new()?;
+    fail_over(authenticating(file.path())?.master_flag("--hostname=localhost"), 0)
+}
+
+#[test]
+fn agents_return_with_a_ticket_if_the_masters_share_a_key() -> Result<()> {
+    let (file, key) = (NamedTempFile::new()?, NamedTempFile::new()?);
+    std::fs::write(&key, "A".repeat(43) + "=")?;
+    let flag = format!("--secrets_key={}", key.path().display());
+    fail_over(authenticating(file.path())?.master_flag(&flag), AGENTS)
 }

@@ -178,6 +178,12 @@ impl Links {
         self.owner.shared.table().links.contains_key(&address)
     }
 
+    /// Whether a TLS connection to `address` is open that a new link would use.
+    pub fn has_verified_connection(&self, address: SocketAddrV4) -> bool {
+        let shared = &self.owner.shared;
+        shared.seams.network.has_spare(&address.to_string()) || shared.parked.has(address)
+    }
+
     /// Yields the error if the next attempt to connect to `address` fails. It is closed if that succeeds, if there is a link
     /// already, or by a later call for the same address.
     pub fn watch_next_connection(&self, address: SocketAddrV4) -> oneshot::Receiver<String> {

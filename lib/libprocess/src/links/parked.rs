@@ -43,6 +43,10 @@ impl Parked {
         Ok(taken)
     }
 
+    pub(super) fn has(&self, address: SocketAddrV4) -> bool {
+        self.connections().contains_key(&address)
+    }
+
     /// The connection to `address`, unless its peer has closed it.
     pub(super) fn take(&self, address: SocketAddrV4) -> Option<Sending> {
         let (mut connection, _) = self.connections().remove(&address)?;

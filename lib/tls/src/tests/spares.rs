@@ -61,6 +61,7 @@ async fn a_spare_does_not_outlive_the_trust_in_its_peer() {
     let address = echo(&server).await;
     let _guard = client.keep_spare(&address);
     wait_for_spares(&client, 1).await;
+    assert!(client.has_spare(&address) && !client.has_spare("127.0.0.1:1"));
 
     std::fs::copy(Authority::Api.ca_file(other.0.path()), settings.ca_file.unwrap()).unwrap();
     wait_for_spares(&client, 0).await;

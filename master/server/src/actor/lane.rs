@@ -71,7 +71,7 @@ impl Lane {
         let body = &message.body[..];
         let framework_id = match message.name.strip_prefix("mesos.internal.").unwrap_or(&message.name) {
             "PongSlaveMessage" => return Lane::Pongs,
-            "ReregisterSlaveMessage" | TaskDigest::MESSAGE => return Lane::Reports,
+            "ReregisterSlaveMessage" | TaskDigest::MESSAGE | credentials::tickets::MESSAGE => return Lane::Reports,
             "AuthenticateMessage" => return Lane::Authentications,
             "StatusUpdateMessage" => UpdateMessage::decode(body).ok().and_then(|it| it.update?.framework_id),
             "ExitedExecutorMessage" | "ExecutorToFrameworkMessage" => {

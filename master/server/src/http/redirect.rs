@@ -19,7 +19,8 @@ const TERM: &str = "Mesoraft-Term";
 
 /// Of the same answer: the master that gives it, as `host:port ip:port`. The first is what redirects name when it leads, the second
 /// the address in its pid. Our agents and clients connect there in advance. The word `digests` follows: it accepts a
-/// [`TaskDigest`](master_core::decide::TaskDigest).
+/// [`TaskDigest`](master_core::decide::TaskDigest). So does `tickets`, if it can check
+/// [those](credentials::tickets).
 const MASTER: &str = "Mesoraft-Master";
 
 /// Of the same answer: the id of the cluster, and after a restore also that of the cluster in the backup.
@@ -66,10 +67,15 @@ pub(super) async fn redirect(context: &Context, path: &str, request: &HttpReques
         LeaderView::Elsewhere { address, term } => (address, term),
         LeaderView::Here { term } => (own.clone(), term),
     };
+    let tickets = if crate::leadership::peers::tickets::are_used(context) {
+        " tickets"
+    } else {
+        ""
+    };
     let lineage = Vec::from_iter(context.published.load().registry.lineage());
     HttpResponse::redirect(format!("//{address}"))
         .header(LINEAGE, lineage.join(" "))
         .header(MEMBERS, context.service.members.header())
         .header(TERM, term.to_string())
-        .header(MASTER, format!("{own} {} digests", context.pid.address))
+        .header(MASTER, format!("{own} {} digests{tickets}", context.pid.address))
 }

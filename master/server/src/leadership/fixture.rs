@@ -114,6 +114,7 @@ pub(crate) async fn master_among(voters: u64, config: MasterConfig) -> Master {
 #[derive(Debug, Default)]
 pub(crate) struct Reporting {
     pub(crate) handshake_delay: Mutex<Duration>,
+    pub(crate) has_spares: Mutex<bool>,
 }
 
 impl Network for Reporting {
@@ -123,6 +124,10 @@ impl Network for Reporting {
 
     fn connect<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<BoxStream>> {
         TokioNetwork.connect(address)
+    }
+
+    fn has_spare(&self, _address: &str) -> bool {
+        *self.has_spares.lock().unwrap()
     }
 
     fn handshake_delay(&self) -> Duration {

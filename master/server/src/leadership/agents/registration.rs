@@ -98,7 +98,7 @@ impl RegistrationHandler<'_> {
             slave_id: agent_id.to_proto(),
             connection: self.messenger().connection(),
         };
-        self.messenger().send_to_pid(pid, &answer);
+        self.messenger().send_admission(pid, &answer, self.tenure.term());
     }
 
     /// ReregisterSlaveMessage. Agents that wait in a long line ask again; serving that too would make the line longer still.
@@ -266,7 +266,7 @@ impl RegistrationHandler<'_> {
             reconciliations: std::mem::take(&mut decision.reconcile),
             connection: self.messenger().connection(),
         };
-        self.messenger().send_to_pid(&pid, &answer);
+        self.messenger().send_admission(&pid, &answer, self.tenure.term());
         if was_here {
             self.messenger().send_drain(&agent_id);
         }

@@ -8,3 +8,4 @@ mod migration;
 pub(crate) mod names;
 pub(crate) mod revocation;
 pub(crate) mod senders;
+pub(crate) mod tickets;

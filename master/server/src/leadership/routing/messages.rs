@@ -16,6 +16,12 @@ impl Leadership {
         if message.to == PROBER {
             return self.unregistered().note_response(message);
         }
+        if message.name == credentials::tickets::MESSAGE {
+            if let Some(report) = self.gate().redeem_ticket(message, token) {
+                self.receive(&report, token);
+            }
+            return;
+        }
         let origin = Origin::of(message, token);
         if let Some(released) = self.gate().authenticate(message, origin) {
             return self.release(released);

@@ -14,6 +14,8 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use chacha20poly1305::aead::{Aead, Payload};
 use chacha20poly1305::{KeyInit, XChaCha20Poly1305};
+use hmac::{Hmac, Mac};
+use libprocess::Token;
 use memchr::memmem::Finder;
 use sha2::{Digest, Sha256};
 
@@ -39,6 +41,7 @@ pub(super) struct Key {
     cipher: XChaCha20Poly1305,
     /// A hash, so that a Kubernetes manager cannot compute the key from it.
     for_backups: [u8; 32],
+    for_tickets: Hmac<Sha256>,
 }
 
 impl fmt::Debug for Key {
@@ -108,6 +111,14 @@ impl SecretsKeys {
         first.iter().chain(others).map(|key| key.for_backups).collect()
     }
 
+    /// What only masters can compute from `subject`: one value for each key, the preferred first.
+    pub(crate) fn tickets(&self, subject: String) -> impl Iterator<Item = Token> {
+        self.iter().filter_map(move |key| {
+            let digest = key.for_tickets.clone().chain_update(&subject).finalize().into_bytes();
+            Token::parse(&format!("{digest:.32x}"))
+        })
+    }
+
     /// The plain value; `None` if it is not encrypted. Errors: why it cannot be decrypted.
     pub(super) fn decrypt(&self, framework: &str, value: &[u8]) -> Result<Option<Vec<u8>>, String> {
         let text = value
@@ -139,7 +150,9 @@ impl SecretsKeys {
 
 impl Key {
     fn new(bytes: &[u8; 32]) -> Key {
+        let for_tickets = Sha256::new_with_prefix("agent tickets").chain_update(bytes).finalize();
         Key {
+            for_tickets: Mac::new_from_slice(&for_tickets).expect("HMAC takes keys of any length"),
             cipher: XChaCha20Poly1305::new(bytes.into()),
             id: format!("{:.8x}", Sha256::digest(bytes)),
             for_backups: Sha256::new_with_prefix("Kubernetes backups")
