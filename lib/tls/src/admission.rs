@@ -20,6 +20,36 @@ pub(crate) fn is_of_agent(hello: &[u8]) -> bool {
     hello.windows(AGENT_PROTOCOLS.len()).any(|it| it == AGENT_PROTOCOLS)
 }
 
+/// Handshakes of agents that have begun and are not finished. Each holds tens of kilobytes, and a fleet would begin all at once.
+const UNFINISHED_MAX: NonZeroUsize = NonZeroUsize::new(256).expect("it is not zero");
+/// After this, one no longer counts, so that clients which stall hold up nobody for long.
+pub(crate) const UNFINISHED_TIME: Duration = Duration::from_secs(1);
+
+/// Those of one port.
+#[derive(Debug)]
+pub(crate) struct Admissions {
+    /// Agents pass this one first.
+    pub(crate) unfinished: Arc<Admission>,
+    pub(crate) first_step: Arc<Admission>,
+}
+
+impl Admissions {
+    pub(crate) fn new(threads: NonZeroUsize) -> Arc<Admissions> {
+        Arc::new(Admissions {
+            unfinished: Admission::new(UNFINISHED_MAX),
+            first_step: Admission::new(threads),
+        })
+    }
+
+    pub(crate) fn waiting(&self) -> usize {
+        self.unfinished.waiting() + self.first_step.waiting()
+    }
+
+    pub(crate) fn delay(&self) -> Duration {
+        self.unfinished.delay().max(self.first_step.delay())
+    }
+}
+
 #[derive(Debug)]
 pub(crate) struct Admission(Mutex<Queue>);
 

@@ -7,6 +7,7 @@
 //! The library is OpenSSL because agents and drivers of Apache Mesos offer, by default, only suites that rustls does not have.
 //! Only programs depend on this crate, so that the simulation and the fuzzer build without it. It must never know what is sent.
 
+mod abandoned;
 mod admission;
 mod context;
 mod inspection;

@@ -23,7 +23,7 @@ use tokio::time::{Instant, sleep_until, timeout, timeout_at};
 use tokio_openssl::SslStream;
 use tracing::{debug, warn};
 
-use crate::admission::{Admission, is_of_agent};
+use crate::admission::{Admissions, UNFINISHED_TIME, is_of_agent};
 use crate::lenient::{Leniency, WeakPeer};
 use crate::peers::Peer;
 use crate::reload::Current;
@@ -31,7 +31,7 @@ use crate::stream::{Connection, explain_handshake, refusal};
 use crate::threads::Threads;
 use crate::{Purpose, names};
 
-/// Longest time from a connection's arrival to the end of its handshake, without its wait for [`Admission`].
+/// Longest time from a connection's arrival to the end of its handshake, without its wait for [`Admissions`].
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Longest wait for a refused peer to close. Closing first, with unread input, would make the kernel throw the reason away.
 const LINGER: Duration = Duration::from_millis(500);
@@ -40,7 +40,7 @@ const TLS_HANDSHAKE: u8 = 0x16;
 /// For whoever speaks plain HTTP where it is not accepted.
 const TLS_ONLY: &str = "This port speaks TLS only: use https://, --tls_dir or LIBPROCESS_SSL_ENABLED";
 
-/// Clients that wait for [`Admission`] take no place, up to this many and a quarter of the open file limit.
+/// Clients that wait for [`Admissions`] take no place, up to this many and a quarter of the open file limit.
 const WAITING_MAX: usize = 16_384;
 
 /// How many handshakes a port has under way, and when the oldest gives way to a further one.
@@ -72,7 +72,7 @@ pub(crate) struct TlsListener {
     accepted: Arc<AtomicU64>,
     room: Room,
     /// Only on a master's HTTP port.
-    admission: Option<Arc<Admission>>,
+    admission: Option<Arc<Admissions>>,
     leniency: Option<Arc<Leniency>>,
     waiting_max: usize,
     handshakes: JoinSet<((Instant, SocketAddr), Opened)>,
@@ -89,7 +89,7 @@ impl TlsListener {
         below: Box<dyn Listener>,
         current: Arc<Current>,
         accepted: Arc<AtomicU64>,
-        admission: Option<Arc<Admission>>,
+        admission: Option<Arc<Admissions>>,
         threads: Arc<Threads>,
         leniency: Option<Arc<Leniency>>,
     ) -> io::Result<Self> {
@@ -196,7 +196,7 @@ impl Listener for TlsListener {
 async fn open(
     current: &Current,
     accepted: &AtomicU64,
-    admission: Option<Arc<Admission>>,
+    admission: Option<Arc<Admissions>>,
     leniency: Option<Arc<Leniency>>,
     mut stream: BoxStream,
     address: SocketAddr,
@@ -221,27 +221,42 @@ async fn open(
         return Ok(Some(plain(Box::new(stream))));
     }
     let evicted = || refusal("too many handshakes are in progress, and this was the oldest");
-    let mut permit = None;
+    let (mut unfinished, mut permit) = (None, None);
     if let Some(admission) = admission.filter(|_| first == TLS_HANDSHAKE) {
         let (queued_at, is_agent) = (Instant::now(), is_of_agent(stream.peek()));
-        permit = tokio::select! {
+        let admitted = async {
+            let unfinished = if is_agent {
+                admission.unfinished.acquire(true).await
+            } else {
+                None
+            };
+            (unfinished, admission.first_step.acquire(is_agent).await)
+        };
+        (unfinished, permit) = tokio::select! {
             biased;
             _ = &mut displaced => return Err(evicted()),
             // It has timed out and will retry. Serving it would keep the queue long for ever.
             () = stream.closed() => return Ok(None),
-            permit = admission.acquire(is_agent) => permit,
+            permits = admitted => permits,
         };
         deadline += queued_at.elapsed();
     }
     let opening = async {
         if first == TLS_HANDSHAKE {
-            let mut handshake = pin!(handshake(current, stream, peer));
+            // Boxed: thousands of waiting clients need no room for it.
+            let mut handshake = Box::pin(handshake(current, stream, peer));
             // The permit lasts until the handshake first waits for its peer.
             let step = poll_fn(|context| {
                 let _permit = permit.take();
                 handshake.as_mut().poll(context)
             });
-            let stream = step.await?;
+            let mut step = pin!(step);
+            let early = timeout(UNFINISHED_TIME, &mut step).await;
+            drop(unfinished);
+            let stream = match early {
+                Ok(outcome) => outcome?,
+                Err(_) => step.await?,
+            };
             accepted.fetch_add(1, Ordering::Relaxed);
             return Ok(Some(stream));
         }

@@ -18,7 +18,8 @@ use tokio_openssl::SslStream;
 use tokio_util::task::AbortOnDropHandle;
 
 use crate::Purpose;
-use crate::admission::{AGENT_PROTOCOLS, Admission};
+use crate::abandoned::Abandoned;
+use crate::admission::{AGENT_PROTOCOLS, Admissions};
 use crate::lenient::{Leniency, WeakPeer};
 use crate::listener::TlsListener;
 use crate::peer_names::{PeerNames, is_host_name};
@@ -55,7 +56,7 @@ pub struct TlsNetwork {
     /// Counts the handshakes of its ports.
     accepted: Arc<AtomicU64>,
     /// Only for a master's HTTP port.
-    admission: Option<Arc<Admission>>,
+    admission: Option<Arc<Admissions>>,
     /// Peers that speak TLS and were spoken to in plain text all the same.
     downgraded: Mutex<RecurringBy<String>>,
     fallback: Fallback,
@@ -81,13 +82,14 @@ impl TlsNetwork {
             current: current.clone(),
             initiated: AtomicU64::new(0),
             is_agent: AtomicBool::new(false),
+            abandoned: Arc::default(),
             peer_names: PeerNames::default(),
             threads: Arc::new(Threads::new(current.settings.handshake_threads)),
         });
         let settings = &current.settings;
         let permits = settings.handshake_threads.filter(|_| settings.purpose == Purpose::Api);
         TlsNetwork {
-            admission: permits.map(Admission::new),
+            admission: permits.map(Admissions::new),
             current,
             spares: Spares::new(connector.clone()),
             connector,
@@ -249,8 +251,19 @@ impl Network for TlsNetwork {
                     None => self.connector.below.connect(address).await,
                 };
             }
-            let stream = self.connector.below.connect(address).await?;
-            match self.connector.handshake(stream, address).await {
+            let connector = &self.connector;
+            if let Some(stream) = connector.abandoned.take_over(address).await {
+                return Ok(stream);
+            }
+            let stream = connector.below.connect(address).await?;
+            let outcome = if connector.is_agent.load(Ordering::Relaxed) {
+                let (own, target) = (connector.clone(), address.to_owned());
+                let handshake = async move { own.handshake(stream, &target).await };
+                connector.abandoned.run(address, handshake).await
+            } else {
+                connector.handshake(stream, address).await
+            };
+            match outcome {
                 Err(error) if self.settings().support_downgrade => {
                     self.note_downgrade(address, &error);
                     self.connector.below.connect(address).await
@@ -353,6 +366,7 @@ pub(crate) struct Connector {
     pub(crate) current: Arc<Current>,
     initiated: AtomicU64,
     is_agent: AtomicBool,
+    abandoned: Arc<Abandoned>,
     peer_names: PeerNames,
     threads: Arc<Threads>,
 }

@@ -113,3 +113,46 @@ async fn only_a_declared_agent_is_taken_for_one_and_its_handshake_succeeds() {
     }
     assert_eq!(ask(&client, &echo(&server).await, "hello").await.unwrap(), "hello");
 }
+
+#[tokio::test]
+async fn an_agent_continues_the_handshake_that_it_has_stopped_waiting_for() {
+    let pki = Pki::new();
+    let settings = with_one_thread(&pki);
+    let (server, client) = (network(&settings), network(&settings));
+    client.declare_agent();
+    let (target, proxy) = (
+        echo(&server).await,
+        tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap(),
+    );
+    let address = proxy.local_addr().unwrap().to_string();
+    let hello = async {
+        let (stream, _) = proxy.accept().await.unwrap();
+        stream.readable().await.unwrap();
+        stream
+    };
+    let mut stream = tokio::select! {
+        stream = hello => stream,
+        _ = client.connect(&address) => panic!("nobody has responded"),
+    };
+    drop(proxy);
+    let mut upstream = TcpStream::connect(&target).await.unwrap();
+    tokio::spawn(async move { tokio::io::copy_bidirectional(&mut stream, &mut upstream).await });
+    assert_eq!(ask(&client, &address, "hello").await.unwrap(), "hello");
+}
+
+#[tokio::test]
+async fn more_stalled_agents_than_may_be_unfinished_do_not_keep_another_out() {
+    let pki = Pki::new();
+    let both = network(&with_one_thread(&pki));
+    both.declare_agent();
+    let (address, mut stalled) = (echo(&both).await, Vec::new());
+    let hello = [&[0x16, 3, 1, 1, 0], crate::admission::AGENT_PROTOCOLS].concat();
+    for _ in 0..300 {
+        let mut stream = TcpStream::connect(&address).await.unwrap();
+        stream.write_all(&hello).await.unwrap();
+        stalled.push(stream);
+    }
+    assert_eq!(ask(&both, &address, "hello").await.unwrap(), "hello");
+    let error = stalled[0].try_read(&mut [0]).unwrap_err();
+    assert_eq!(error.kind(), io::ErrorKind::WouldBlock, "it has timed out first");
+}
