@@ -92,6 +92,10 @@ impl Run {
                 self.start(host)?;
             }
         }
+        // The abandoned log may be longer than this one will get.
+        for harm in self.machines.iter_mut().filter_map(|it| it.harm.as_mut()) {
+            harm.last_log = harm.last_log.min(status.last_log);
+        }
         let remedy = if has_two_clusters {
             "two-clusters"
         } else {
