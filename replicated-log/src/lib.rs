@@ -54,6 +54,7 @@ pub use membership::versions::Survey;
 pub use proposals::batcher::COMMAND_BYTES_MAX;
 pub use repair::stopped::{StoppedError, StoppedMember};
 pub use status::counters::{Counters, Event};
+pub use status::notices::Matter;
 pub use status::repair::Repair;
 pub use status::{Role, Status, StoredVote};
 pub use storage::log_store::MemoryStore;

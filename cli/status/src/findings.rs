@@ -1,92 +1,84 @@
-//! The lines that `status` prints below its table, each with the entry of the manual that explains it.
+//! The findings as `status` prints them below its table: each text names its masters by the addresses that were asked.
 
 use std::collections::BTreeMap;
 
-use master_server::health::Topic;
+use master_server::health::{Finding, Member, Topic};
 use replicated_log::Repair;
 
 use super::replica::Replica;
 
-#[derive(Clone, Debug)]
-pub(super) struct Line {
-    pub(super) text: String,
-    /// `None` for a warning of a master up to release 0.5.0.
-    pub(super) anchor: Option<String>,
-}
-
-impl Line {
-    pub(super) fn new(topic: Topic, text: String) -> Line {
-        let anchor = Some(topic.anchor().to_owned());
-        Line { text, anchor }
-    }
-}
-
 /// The texts, with a reference after each group of one entry.
-pub(super) fn with_references(lines: &[Line]) -> Vec<String> {
-    let group = |group: &[Line]| {
-        let reference = (group[0].anchor.as_ref()).map(|anchor| format!("  see {}#{anchor}", Topic::PAGE));
-        Vec::from_iter(group.iter().map(|line| line.text.clone()).chain(reference))
+pub(super) fn with_references(findings: &[Finding]) -> Vec<String> {
+    let group = |group: &[Finding]| {
+        let reference = group[0].topic.runbook().map(|entry| format!("  see {entry}"));
+        Vec::from_iter(group.iter().map(|it| it.text.clone()).chain(reference))
     };
-    lines
-        .chunk_by(|one, next| one.anchor == next.anchor)
+    findings
+        .chunk_by(|one, next| one.topic == next.topic)
         .flat_map(group)
         .collect()
 }
 
-/// What only this command can see: the errors of its requests, and the masters' notices.
-pub(super) fn reported(replicas: &[Replica]) -> Vec<Line> {
-    let mut lines = Vec::new();
-    for replica in replicas {
-        let name = &replica.address;
-        lines.extend(replica.error.as_ref().map(|error| {
-            let (topic, verb) = match replica.role.as_str() {
-                "absent" if error.contains(Repair::PREFIX) => (Topic::Damaged, "does not respond"),
-                "absent" => (Topic::MasterDown, "does not respond"),
-                _ if replica.refuses() => (Topic::Incomplete, "denies access"),
-                _ if replica.disk_full => (Topic::DiskFull, "is not participating"),
-                _ => (Topic::MasterDown, "is not participating"),
-            };
-            Line::new(topic, format!("master {name} {verb}: {error}"))
-        }));
-        if replica.role != "removed" {
-            let line = |notice: &String| Line::new(topic_of(notice), format!("master {name}: {notice}"));
-            lines.extend(replica.notices.iter().map(line));
-        }
-    }
-    lines
+pub(super) fn reworded(finding: &Finding, text: String) -> Finding {
+    let mut finding = finding.clone();
+    finding.text = text;
+    finding
 }
 
-/// Notices are plain text in every release. The rest are about a cluster without a leader, or its bootstrap.
-fn topic_of(notice: &str) -> Topic {
-    let phrases = [
-        ("the members have different settings", Topic::SettingsDiffer),
-        ("the restore is incomplete", Topic::IncompleteRestore),
-        ("the restore or import is incomplete", Topic::IncompleteRestore),
-        ("was removed from cluster", Topic::Removed),
-        ("not following the leader", Topic::Links),
-        ("this replica advertises", Topic::Moved),
-    ];
-    let found = phrases.into_iter().find(|(phrase, _)| notice.contains(phrase));
-    found.map_or(Topic::NoLeader, |(_, topic)| topic)
-}
-
-/// Each warning once, with the masters that give it. Releases up to 0.2.0 report their certificates in this way too.
-pub(super) fn warnings(replicas: &[Replica]) -> Vec<Line> {
-    let mut masters: BTreeMap<&str, (Vec<&str>, Option<&String>)> = BTreeMap::new();
-    for replica in replicas {
-        let certificates = replica.health.iter().flat_map(|health| &health.certificates);
-        let assessed: Vec<&String> = certificates.flat_map(|port| port.messages()).collect();
-        for (index, warning) in replica.warnings.iter().enumerate() {
-            if !assessed.contains(&warning) {
-                let (addresses, anchor) = masters.entry(warning).or_default();
-                addresses.push(&replica.address);
-                *anchor = anchor.or(replica.warning_topics.get(index));
-            }
-        }
-    }
-    let line = |(warning, (addresses, anchor)): (&str, (Vec<&str>, Option<&String>))| Line {
-        text: format!("warning: {}: {warning}", addresses.join(", ")),
-        anchor: anchor.cloned(),
+/// What masters report by themselves, with their names. `relayed` has the members that were not asked.
+pub(super) fn reported(replicas: &[Replica], relayed: &[Member]) -> Vec<(String, Finding)> {
+    let row = |node_id| replicas.iter().find(|replica| replica.node_id == node_id);
+    let asked = replicas.iter().map(|it| (it.address.clone(), &it.findings));
+    let others = relayed.iter().filter_map(|member| match row(member.node_id) {
+        Some(row) if row.state_hash.is_some() => None,
+        Some(row) => Some((row.address.clone(), &member.findings)),
+        None => Some((format!("node {}", member.node_id), &member.findings)),
+    });
+    let named = |(name, findings): (String, &Vec<Finding>)| {
+        Vec::from_iter(findings.iter().map(|it| (name.clone(), it.clone())))
     };
-    masters.into_iter().map(line).collect()
+    asked.chain(others).flat_map(named).collect()
+}
+
+/// The errors of this command's requests, and what masters report as degrading, in the order of the table.
+pub(super) fn problems(replicas: &[Replica], reported: &[(String, Finding)]) -> Vec<Finding> {
+    let errors = (replicas.iter().enumerate()).filter_map(|(row, replica)| Some((row, error(replica)?)));
+    let degrading = reported.iter().filter(|(_, it)| it.degrades).filter_map(|(name, it)| {
+        let row = replicas.iter().position(|replica| replica.address == *name);
+        let is_removed = row.is_some_and(|row| replicas[row].role == "removed");
+        let finding = reworded(it, format!("master {name}: {}", it.text));
+        (!is_removed).then_some((row.unwrap_or(usize::MAX), finding))
+    });
+    let mut problems = Vec::from_iter(errors.chain(degrading));
+    problems.sort_by_key(|(row, _)| *row);
+    problems.into_iter().map(|(_, finding)| finding).collect()
+}
+
+fn error(replica: &Replica) -> Option<Finding> {
+    let error = replica.error.as_ref()?;
+    let (topic, verb) = match replica.role.as_str() {
+        "absent" if error.contains(Repair::PREFIX) => (Topic::Damaged, "does not respond"),
+        "absent" => (Topic::MasterDown, "does not respond"),
+        _ if replica.refuses() => (Topic::Incomplete, "denies access"),
+        _ if replica.disk_full => (Topic::DiskFull, "is not participating"),
+        _ => (Topic::MasterDown, "is not participating"),
+    };
+    let mut finding = Finding::problem(topic, format!("master {} {verb}: {error}", replica.address));
+    finding.node_id = Some(replica.node_id).filter(|id| *id > 0);
+    Some(finding)
+}
+
+/// Each warning once, with the masters that give it.
+pub(super) fn warnings(reported: &[(String, Finding)]) -> Vec<Finding> {
+    let mut by_text: BTreeMap<&str, (Vec<&str>, Finding)> = BTreeMap::new();
+    for (name, warning) in reported.iter().filter(|(_, it)| !it.degrades) {
+        let (names, merged) = by_text.entry(&warning.text).or_insert((Vec::new(), warning.clone()));
+        names.push(name);
+        if merged.topic == Topic::Unknown {
+            merged.topic = warning.topic;
+        }
+        merged.node_id = merged.node_id.filter(|_| names.len() == 1);
+    }
+    let line = |(names, it): (Vec<&str>, Finding)| reworded(&it, format!("warning: {}: {}", names.join(", "), it.text));
+    by_text.into_values().map(line).collect()
 }

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use client::{Operator, OperatorError};
-use master_server::health::{self, Member};
+use master_server::health::{self, Finding, Member, Reported};
 use replicated_log::History;
 use seams::Seams;
 use serde::{Deserialize, Serialize};
@@ -30,10 +30,10 @@ pub(super) struct RaftStatus {
     /// Masters of release 0.1.0 do not say it.
     silent: Option<BTreeSet<u64>>,
     disk_full: bool,
+    awaits_restore: bool,
     fatal: Option<String>,
-    notices: Vec<String>,
-    warnings: Vec<String>,
-    warning_topics: Vec<String>,
+    #[serde(flatten)]
+    reported: Reported,
     state_hash: StateHash,
     versions: Versions,
     began_with: Option<BeganWith>,
@@ -127,13 +127,16 @@ pub(super) struct Replica {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) local_region: Option<String>,
     #[serde(skip)]
-    pub(super) warning_topics: Vec<String>,
+    pub(super) findings: Vec<Finding>,
     #[serde(skip)]
     pub(super) cluster_id: Option<String>,
     #[serde(skip)]
     pub(super) history: Option<History>,
     #[serde(skip)]
     pub(super) disk_full: bool,
+    /// It waits for the rest of a restore or an import. Until then, a request for its state only times out.
+    #[serde(skip)]
+    pub(super) awaits_restore: bool,
     #[serde(skip)]
     pub(super) voters: BTreeMap<u64, String>,
     #[serde(skip)]
@@ -196,14 +199,15 @@ impl Replica {
             versions: Some(status.versions),
             error: status.fatal.or(disk_full),
             began_with: status.began_with,
-            notices: status.notices,
-            warnings: status.warnings,
-            warning_topics: status.warning_topics,
+            findings: status.reported.findings(status.node_id, status.health.as_ref()),
+            notices: status.reported.notices,
+            warnings: status.reported.warnings,
             health: status.health,
             region: status.region,
             zone: status.zone,
             local_region: status.local_region,
             disk_full: status.disk_full,
+            awaits_restore: status.awaits_restore,
             voters: status.voters,
             learners: status.learners,
             matched: status.matched,
@@ -215,11 +219,6 @@ impl Replica {
 
     pub(super) fn leads(&self) -> bool {
         self.role == "leader" && self.error.is_none()
-    }
-
-    /// Whether it waits for the rest of a restore or an import. Until then, a request for its state only times out.
-    pub(super) fn serves_nothing(&self) -> bool {
-        self.notices.iter().any(|it| it.contains("so nothing is served"))
     }
 
     /// Whether it was asked and gave no answer.

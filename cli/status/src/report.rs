@@ -3,16 +3,15 @@
 use std::collections::BTreeMap;
 
 use client::{Operator, OperatorError};
-use master_server::health::{self, Member, Topic, assess};
+use master_server::health::{self, Finding, Member, Topic, assess};
 use pages::terminal::{shown, table};
 use pages::text::duration;
 use proto::v1::TaskState;
 use serde::{Deserialize, Serialize};
 
-use super::findings::{self, Line};
 use super::quorum::{Quorum, leader, mark_removed};
 use super::replica::{Replica, not_asked};
-use super::{began_with, members, split, upgrade};
+use super::{began_with, findings, members, split, upgrade};
 
 /// What the leader knows of agents, frameworks and tasks, as counts.
 #[derive(Clone, Debug, Default, Deserialize, Serialize)]
@@ -141,8 +140,7 @@ pub struct Report {
     /// What else an operator should know; the verdict does not depend on it.
     pub notes: Vec<String>,
     /// Both of them, with their entries in the manual.
-    #[serde(skip)]
-    findings: Vec<Line>,
+    findings: Vec<Finding>,
 }
 
 impl Report {
@@ -156,26 +154,27 @@ impl Report {
         let mut problems = split::problems(&replicas);
         let strangers = split::separate(&mut replicas);
         let leader = leader(&replicas).cloned();
-        let mut notes = findings::warnings(&replicas);
-        let others = relayed.as_deref().unwrap_or_default();
+        let (others, mut removed) = (relayed.as_deref().unwrap_or_default(), Vec::new());
         if let Some(leader) = &leader {
-            let removed = mark_removed(leader, &mut replicas);
-            notes.extend(removed.into_iter().map(|text| Line::new(Topic::Removed, text)));
+            removed = mark_removed(leader, &mut replicas);
             complete(&mut replicas, leader, others);
         }
+        let reported = findings::reported(&replicas, others);
+        let mut notes = findings::warnings(&reported);
+        notes.extend(removed.into_iter().map(|text| Finding::warning(Topic::Removed, text)));
         let quorum = Quorum::of(leader.as_ref(), &replicas);
         let members = members::of(leader.as_ref(), &replicas, others);
         // One that lost its majority goes on calling itself leader, but has nothing left to decide.
         let leader = leader.filter(|_| fleet.is_ok() || quorum.is_there());
         let assessment = assess(leader.as_ref().map(|leader| leader.node_id), &members);
-        problems.extend(findings::reported(&replicas));
+        problems.extend(findings::problems(&replicas, &reported));
         for finding in (assessment.findings.iter()).filter(|finding| !members::is_repeated(finding, &replicas)) {
             match finding.degrades {
-                true => problems.push(Line::new(finding.kind.into(), finding.text.clone())),
-                false => notes.push(Line::new(finding.kind.into(), format!("warning: {}", finding.text))),
+                true => problems.push(finding.clone()),
+                false => notes.push(findings::reworded(finding, format!("warning: {}", finding.text))),
             }
         }
-        let incomplete = |text| Line::new(Topic::Incomplete, text);
+        let incomplete = |text| Finding::problem(Topic::Incomplete, text);
         if let Err(error) = relayed {
             problems.push(incomplete(format!(
                 "the health of the other masters is not known: {error}"
@@ -191,12 +190,13 @@ impl Report {
                 needed,
             } = quorum;
             let text = format!("no leader: {present} of {voters} masters respond, {needed} are needed");
-            problems.insert(0, Line::new(Topic::NoLeader, text));
+            problems.insert(0, Finding::problem(Topic::NoLeader, text));
         }
         let fleet = match fleet {
             Ok(fleet) => Some(fleet),
             Err(Unseen::Refused(reason)) => {
-                notes.push(incomplete(format!("agents and tasks are not shown: {reason}")));
+                let text = format!("agents and tasks are not shown: {reason}");
+                notes.push(Finding::warning(Topic::Incomplete, text));
                 None
             }
             Err(Unseen::Failed(reason)) => {
@@ -206,7 +206,10 @@ impl Report {
                 } else {
                     Topic::Incomplete
                 };
-                problems.push(Line::new(topic, format!("agents and tasks are not known: {reason}")));
+                problems.push(Finding::problem(
+                    topic,
+                    format!("agents and tasks are not known: {reason}"),
+                ));
                 None
             }
         };

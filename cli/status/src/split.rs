@@ -1,14 +1,13 @@
 //! Whether the masters that respond are one cluster, with one history and one leader. They may not know of each other.
 
-use master_server::health::Topic;
+use master_server::health::{Finding, Topic};
 use pages::terminal::time;
 use replicated_log::History;
 
-use super::findings::Line;
 use super::replica::Replica;
 
 /// For each master, its first conflict with an earlier one.
-pub(super) fn problems(replicas: &[Replica]) -> Vec<Line> {
+pub(super) fn problems(replicas: &[Replica]) -> Vec<Finding> {
     let first = |(index, replica)| replicas[..index].iter().find_map(|other| conflict(other, replica));
     let problems = replicas.iter().enumerate().filter_map(first);
     problems
@@ -16,7 +15,7 @@ pub(super) fn problems(replicas: &[Replica]) -> Vec<Line> {
         .collect()
 }
 
-fn conflict(one: &Replica, other: &Replica) -> Option<Line> {
+fn conflict(one: &Replica, other: &Replica) -> Option<Finding> {
     let found = [
         (Topic::TwoClusters, clusters(one, other)),
         (Topic::Disputed, histories(one, other)),
@@ -24,7 +23,7 @@ fn conflict(one: &Replica, other: &Replica) -> Option<Line> {
         (Topic::Disputed, states(one, other)),
     ];
     let (topic, text) = found.into_iter().find_map(|(topic, text)| Some((topic, text?)))?;
-    Some(Line::new(
+    Some(Finding::problem(
         topic,
         format!("masters {} and {} {text}", one.address, other.address),
     ))

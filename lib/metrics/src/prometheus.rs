@@ -136,7 +136,8 @@ fn label(name: &'static str, value: &str) -> Labels {
 }
 
 /// Families whose next segment is a label: `raft/peer/2/reachable` is `mesoraft_raft_peer_reachable{peer="2"}`.
-const LABELLED: [(&str, &str); 4] = [
+const LABELLED: [(&str, &str); 5] = [
+    ("health/", "topic"),
     ("master/stuck/", "agent"),
     ("raft/health/", "kind"),
     ("raft/peer/", "peer"),

@@ -25,6 +25,11 @@ impl<S: StateMachine> ReplicatedLog<S> {
         self.with_hint(self.0.subjects.changes.remove(node_id).await)
     }
 
+    /// The texts of [`Status::notices`](crate::Status::notices), each with what it is about.
+    pub fn notices(&self) -> Vec<(crate::Matter, String)> {
+        self.0.base.notices.all()
+    }
+
     /// Describes the members of another cluster that are calling this replica, because they expect one of their own at its address.
     pub fn other_cluster(&self) -> Option<String> {
         let own = self.0.base.store.cluster()?.id;

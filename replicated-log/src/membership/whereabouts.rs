@@ -112,6 +112,7 @@ impl Search {
         }
         if listed == config.advertise && status.leader.is_some() {
             notices.settle(Matter::Address);
+            notices.settle(Matter::NotFollowing);
         }
         let leads_without = || status.is_leader() && !(status.silent.is_empty() && self.moved(status).is_empty());
         status.leader.is_none() || listed != config.advertise || leads_without()
@@ -235,11 +236,13 @@ impl Search {
             _ if listed == advertise => {
                 let advice = format!("check this replica's disk, and that the leader can reach {advertise}");
                 let text = format!("not following the leader, node {}: {advice}", leader.node_id);
-                return notices.say(node_id, Matter::Address, text);
+                notices.settle(Matter::Address);
+                return notices.say(node_id, Matter::NotFollowing, text);
             }
             _ => format!("node {} is the leader and cannot reach the new address", leader.node_id),
         };
         let text = format!("this replica advertises {advertise}, but other members expect it at {listed}: {reason}");
+        notices.settle(Matter::NotFollowing);
         notices.say(node_id, Matter::Address, text);
     }
 

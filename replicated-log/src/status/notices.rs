@@ -14,9 +14,10 @@ const REPEAT_EVERY: Duration = Duration::from_secs(600);
 /// The same when there is something else to say about it.
 const CHANGE_EVERY: Duration = Duration::from_secs(60);
 
-/// A matter; each has one notice at a time.
+/// What a notice is about; each matter has one notice at a time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Matter {
+#[non_exhaustive]
+pub enum Matter {
     /// The cluster is not founded yet.
     Founding,
     /// The leader has not added or promoted this replica yet.
@@ -25,6 +26,8 @@ pub(crate) enum Matter {
     Leaderless,
     /// The others do not find this replica where it says that it is.
     Address,
+    /// The others have a leader, which this replica does not follow.
+    NotFollowing,
     /// This replica was removed.
     Removed,
     /// The members differ in settings that all should share.
@@ -79,8 +82,16 @@ impl Notices {
     }
 
     /// All that hold now.
+    pub(crate) fn all(&self) -> Vec<(Matter, String)> {
+        Vec::from_iter(
+            self.lock()
+                .iter()
+                .map(|(matter, notice)| (*matter, notice.text.clone())),
+        )
+    }
+
     pub(crate) fn texts(&self) -> Vec<String> {
-        self.lock().values().map(|notice| notice.text.clone()).collect()
+        self.all().into_iter().map(|(_, text)| text).collect()
     }
 }
 

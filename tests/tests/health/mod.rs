@@ -11,6 +11,7 @@ mod overload;
 mod revocation;
 mod settings;
 mod subscriptions;
+mod surfaces;
 
 use std::process::Command;
 

@@ -57,6 +57,7 @@ fn complete<'a>(entries: &'a BTreeMap<String, String>, reference: &str) -> Resul
 fn references() -> Result<Vec<String>> {
     let source = fs::read_to_string(root().join("master/server/src/health/topic.rs"))?;
     let (_, topics) = source.split_once("\ntopics! {").context("no topics")?;
+    let (topics, _) = topics.split_once("\n}").context("the topics have no end")?;
     let references = Vec::from_iter(
         topics
             .split('"')

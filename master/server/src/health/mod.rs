@@ -2,18 +2,23 @@
 //!
 //! Each master describes itself in a [`Report`]. [`assess`] is the only place that turns reports into a verdict: `mesoraft status`,
 //! the web UI and the metrics differ only in how they collect its input. `monitor` collects it inside a master.
+//! Beside the verdict's findings, each master has those that it has `reported` by itself.
 
+mod compat;
+mod finding;
 mod monitor;
 pub(crate) mod rejected_subscriptions;
 mod report;
+pub(crate) mod reported;
 pub(crate) mod samples;
 pub(crate) mod service;
 mod topic;
 mod verdict;
-pub(crate) mod warnings;
 
+pub use compat::Reported;
+pub use finding::Finding;
 pub use monitor::CertificateSource;
 pub(crate) use monitor::{Monitor, Responses, own_report};
 pub use report::{Certificates, Member, Port, Report};
 pub use topic::Topic;
-pub use verdict::{Assessment, Finding, Kind, assess};
+pub use verdict::{Assessment, Kind, assess};

@@ -14,7 +14,7 @@ use serde::Deserialize;
 use tokio::io::AsyncWriteExt;
 use tokio::time::{sleep, timeout};
 
-use super::{Assessment, Certificates, Member, Port, Report, assess, service};
+use super::{Assessment, Certificates, Finding, Member, Port, Report, Reported, Topic, assess, service};
 use crate::actor::Context;
 use crate::security::exposure::Protection;
 
@@ -140,6 +140,8 @@ pub(crate) struct Responses {
     pub(crate) present: BTreeMap<u64, Presence>,
     /// Releases up to 0.2.0 are present without one.
     pub(crate) reports: BTreeMap<u64, Report>,
+    /// They depend on the reader's rights, so [`Responses::collect`] has none.
+    pub(crate) findings: BTreeMap<u64, Vec<Finding>>,
 }
 
 impl Responses {
@@ -154,29 +156,34 @@ impl Responses {
                 .and_modify(|report| report.service = Some(evidence));
         }
         reports.insert(context.config.node_id, own_report(context));
-        Responses { present, reports }
+        Responses {
+            present,
+            reports,
+            findings: BTreeMap::new(),
+        }
     }
 
-    /// Adds the other members' certificates from their HTTP ports. Masters have no principal, so the request carries the reader's
-    /// `authorization`, like a page that is forwarded to the leader.
-    pub(crate) async fn add_certificates(
-        &mut self,
-        context: &Context,
-        client: &HttpClient,
-        authorization: Option<&str>,
-    ) {
+    /// Adds this master's [findings](super::reported::own).
+    pub(crate) fn add_own(&mut self, context: &Context, mut findings: Vec<Finding>) {
+        let node_id = context.config.node_id;
+        findings.retain(|it| !self.reports.get(&node_id).is_some_and(|report| report.repeats(it)));
+        self.findings.insert(node_id, findings);
+    }
+
+    /// Adds the other members' certificates and findings from their HTTP ports. Masters have no principal, so the request carries
+    /// the reader's `authorization`, like a page that is forwarded to the leader.
+    pub(crate) async fn add_others(&mut self, context: &Context, client: &HttpClient, authorization: Option<&str>) {
         let encryption = &context.config.encryption;
-        if (encryption.api, encryption.raft) == (Protection::Plain, Protection::Plain) {
-            return;
-        }
+        let has_certificates = (encryption.api, encryption.raft) != (Protection::Plain, Protection::Plain);
         let (present, limit) = (&self.present, RESPONSE_TIMEOUT + response_timeout(context));
         let others = self.reports.iter_mut().filter(|(id, _)| **id != context.config.node_id);
-        join_all(others.map(|(node_id, report)| async move {
-            let Some(address) = present.get(node_id).and_then(|it| it.client_address.as_deref()) else {
-                return;
-            };
-            match timeout(limit, fetch_report(client, *node_id, address, authorization)).await {
-                Ok(Ok(complete)) => *report = complete,
+        let fetched = join_all(others.map(|(&node_id, report)| async move {
+            let address = present.get(&node_id)?.client_address.as_deref()?;
+            let error = match timeout(limit, fetch_report(client, node_id, address, authorization)).await {
+                Ok(Ok((complete, findings))) => {
+                    *report = complete;
+                    return Some((node_id, findings));
+                }
                 Ok(Err(FetchError::Client(ClientError::Connect { source, .. })))
                     if source.kind() == ErrorKind::InvalidData =>
                 {
@@ -184,12 +191,26 @@ impl Responses {
                         defects: vec![format!("new connections to {address} fail: {source}")],
                         ..Certificates::new(Port::Api)
                     });
+                    return None;
                 }
-                Ok(Err(error)) => report.certificates_error = Some(error.to_string()),
-                Err(_) => report.certificates_error = Some(format!("{address} does not respond within {limit:.1?}")),
+                Ok(Err(error)) => error.to_string(),
+                Err(_) => format!("{address} does not respond within {limit:.1?}"),
+            };
+            if has_certificates {
+                report.certificates_error = Some(error);
+                return None;
             }
-        }))
-        .await;
+            let mut unknown = Finding::warning(Topic::Incomplete, format!("its findings are not known: {error}"));
+            unknown.node_id = Some(node_id);
+            Some((node_id, vec![unknown]))
+        }));
+        self.findings.extend(fetched.await.into_iter().flatten());
+    }
+
+    /// The verdict's findings, and then those of each member.
+    pub(crate) fn list(&self, verdict: &Assessment) -> Vec<Finding> {
+        let reported = self.findings.values().flatten();
+        verdict.findings.iter().chain(reported).cloned().collect()
     }
 
     /// The member that says it leads. A deposed leader that has not noticed yet has an older term.
@@ -215,6 +236,7 @@ impl Responses {
             member.leaderless = presence.leader.is_none();
             member.lag = Some(longest - presence.last_log.unwrap_or(0));
             member.health = self.reports.get(&node_id).cloned();
+            member.findings = self.findings.get(&node_id).cloned().unwrap_or_default();
             member
         };
         status.members().map(member).collect()
@@ -238,11 +260,13 @@ async fn fetch_report(
     node_id: u64,
     address: &str,
     authorization: Option<&str>,
-) -> Result<Report, FetchError> {
+) -> Result<(Report, Vec<Finding>), FetchError> {
     #[derive(Deserialize)]
     struct RaftStatus {
         node_id: u64,
         health: Report,
+        #[serde(flatten)]
+        reported: Reported,
     }
     let mut request = Request::get("/raft/status");
     if let Some(authorization) = authorization {
@@ -256,5 +280,6 @@ async fn fetch_report(
     if status.node_id != node_id {
         return Err(FetchError::OtherMaster(status.node_id));
     }
-    Ok(status.health)
+    let findings = status.reported.findings(node_id, Some(&status.health));
+    Ok((status.health, findings))
 }

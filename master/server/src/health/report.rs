@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use replicated_log::Integrity;
 use serde::{Deserialize, Serialize};
 
+use super::Finding;
 use super::service::Evidence;
 
 const PEERS_NAMED_MAX: usize = 5;
@@ -31,6 +32,9 @@ pub struct Member {
     pub lag: Option<u64>,
     /// `None` for releases up to 0.2.0, which are assumed to be fine unless others cannot reach them.
     pub health: Option<Report>,
+    /// What it reports by itself, if it was asked.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub findings: Vec<Finding>,
 }
 
 impl Member {
@@ -67,6 +71,14 @@ pub struct Report {
     pub(super) service: Option<Evidence>,
     #[serde(skip_serializing_if = "is_intact")]
     pub(super) integrity: Integrity,
+}
+
+impl Report {
+    /// Whether the verdict derives the same from this report. Masters also warn of their certificates, for releases up to 0.2.0.
+    pub(crate) fn repeats(&self, finding: &Finding) -> bool {
+        let mut messages = self.certificates.iter().flat_map(Certificates::messages);
+        messages.any(|message| *message == finding.text)
+    }
 }
 
 fn is_intact(integrity: &Integrity) -> bool {

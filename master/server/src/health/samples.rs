@@ -1,8 +1,9 @@
 //! Health as metrics: this master's own measurements, and its latest verdict on the cluster.
 
+use authorization::Rights;
 use metrics::Sample;
 
-use super::{Kind, Port, own_report};
+use super::{Kind, Port, Topic, own_report, reported};
 use crate::actor::Context;
 
 /// Each kind of finding with its name in metrics.
@@ -45,6 +46,13 @@ pub(crate) fn collect(context: &Context) -> Vec<Sample> {
     for (kind, name) in KINDS {
         let count = verdict.findings.iter().filter(|finding| finding.kind == kind).count();
         push(format!("raft/health/{name}/findings"), count as f64);
+    }
+    // A count names nobody, so it needs no rights.
+    let own = reported::own(context, Some(&Rights::default()));
+    let all = Vec::from_iter(own.iter().filter(|it| !report.repeats(it)).chain(&verdict.findings));
+    for topic in Topic::ALL {
+        let count = all.iter().filter(|finding| finding.topic == *topic).count();
+        push(format!("health/{}/findings", topic.anchor()), count as f64);
     }
     for (peer, time) in &report.round_trip_micros {
         push(format!("raft/peer/{peer}/round_trip_secs"), seconds(*time));

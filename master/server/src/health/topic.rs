@@ -1,4 +1,6 @@
-//! The entries of the troubleshooting page, one of which explains each line that `mesoraft status` prints as a finding.
+//! The entries of the troubleshooting page, one of which explains each finding.
+
+use replicated_log::Matter;
 
 use super::Kind;
 
@@ -9,16 +11,21 @@ macro_rules! topics {
         #[non_exhaustive]
         pub enum Topic {
             $(#[doc = $anchor] $name,)*
+            /// Of a master of another release, which names no entry or one that this release lacks.
+            Unknown,
         }
 
         impl Topic {
             /// The page, from the root of the source tree.
             pub const PAGE: &str = "docs/operating/troubleshooting.md";
 
+            pub(super) const ALL: &[Topic] = &[$(Topic::$name,)*];
+
             /// The anchor of the entry. Masters send it to commands of other releases, so it must not change.
             pub fn anchor(self) -> &'static str {
                 match self {
                     $(Topic::$name => $anchor,)*
+                    Topic::Unknown => "troubleshooting",
                 }
             }
         }
@@ -61,6 +68,32 @@ topics! {
     NoOffers = "a-framework-gets-no-offers",
     UnlimitedMemory = "agents-cannot-limit-memory",
     Migration = "a-migration-is-not-finished",
+    Joining = "a-master-does-not-finish-joining",
+}
+
+impl Topic {
+    pub(super) fn of_anchor(anchor: &str) -> Topic {
+        let known = Topic::ALL.iter().find(|topic| topic.anchor() == anchor);
+        known.copied().unwrap_or(Topic::Unknown)
+    }
+
+    /// The entry, from the root of the source tree.
+    pub fn runbook(self) -> Option<String> {
+        (self != Topic::Unknown).then(|| format!("{}#{}", Topic::PAGE, self.anchor()))
+    }
+
+    pub(super) fn of_matter(matter: Matter) -> Topic {
+        match matter {
+            Matter::Founding | Matter::Leaderless => Topic::NoLeader,
+            Matter::Joining => Topic::Joining,
+            Matter::Address => Topic::Moved,
+            Matter::NotFollowing => Topic::Links,
+            Matter::Removed => Topic::Removed,
+            Matter::Settings => Topic::SettingsDiffer,
+            Matter::Damage => Topic::Damaged,
+            _ => Topic::Unknown,
+        }
+    }
 }
 
 impl From<Kind> for Topic {
@@ -81,6 +114,7 @@ impl From<Kind> for Topic {
             Kind::Repaired => Topic::Repaired,
             Kind::StateDisputed => Topic::Disputed,
             Kind::AgentsUnregistered => Topic::AgentsUnregistered,
+            Kind::Reported => Topic::Unknown,
         }
     }
 }

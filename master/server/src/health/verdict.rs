@@ -10,6 +10,7 @@ use std::collections::BTreeMap;
 use pages::text;
 use replicated_log::Repair;
 
+use super::Finding;
 use super::report::{Member, Port, Report};
 use super::service::{Defect, Voters};
 
@@ -65,6 +66,8 @@ pub enum Kind {
     PeerCertificate,
     /// Agents respond to the leader, but do not register.
     AgentsUnregistered,
+    /// A master reports it by itself, without a comparison to the others. Its topic says more.
+    Reported,
 }
 
 impl Kind {
@@ -90,26 +93,13 @@ impl Kind {
             Kind::PeerCertificate => "Renew it on that host before a master restarts.",
             Kind::AgentsUnregistered => "Check the agent's log, its --master and its credential, or mark it gone.",
             Kind::HostWarning => "Check that host. The warning clears within a minute of the repair.",
+            Kind::Reported => "",
             Kind::Lag => "If it does not catch up, check its disk and its network.",
             Kind::CertificateDefect | Kind::CertificateWarning => {
                 "Replace the certificate files; they are reloaded without a restart."
             }
         }
     }
-}
-
-/// One thing that is wrong.
-#[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
-pub struct Finding {
-    /// Its kind.
-    pub kind: Kind,
-    /// The member that has it; `None` for the cluster as a whole.
-    pub node_id: Option<u64>,
-    /// Whether the cluster is degraded by it. Otherwise it is a warning.
-    pub degrades: bool,
-    /// For people: in lower case, without a full stop.
-    pub text: String,
 }
 
 /// The verdict.
@@ -146,23 +136,17 @@ pub fn assess(leader: Option<u64>, members: &[Member]) -> Assessment {
             }
         }
         let all = outage.into_iter().chain(certificates).chain(broken_links(member, &up));
-        findings.extend(
-            all.chain(reported(member))
-                .chain(integrity(member))
-                .map(|(kind, text)| Finding {
-                    kind,
-                    node_id: Some(member.node_id),
-                    degrades: match kind {
-                        Kind::CertificateWarning | Kind::HostWarning | Kind::Repaired => false,
-                        // A single master has no election to lose.
-                        Kind::CertificateDefect => members.len() > 1,
-                        // A learner may be announced before it runs.
-                        Kind::Down => member.votes,
-                        _ => true,
-                    },
-                    text,
-                }),
-        );
+        for (kind, text) in all.chain(reported(member)).chain(integrity(member)) {
+            let degrades = match kind {
+                Kind::CertificateWarning | Kind::HostWarning | Kind::Repaired => false,
+                // A single master has no election to lose.
+                Kind::CertificateDefect => members.len() > 1,
+                // A learner may be announced before it runs.
+                Kind::Down => member.votes,
+                _ => true,
+            };
+            findings.push(Finding::assessed(kind, Some(member.node_id), degrades, text));
+        }
     }
     findings.extend(peer_certificates(members));
     if !planted::PartialBug::BlindStatus.is_injected() {
@@ -200,12 +184,7 @@ fn cluster_findings(voters: usize, survives_leader_loss: bool) -> Vec<Finding> {
         );
         (Kind::EvenVoters, text)
     });
-    let finding = |(kind, text)| Finding {
-        kind,
-        node_id: None,
-        degrades: true,
-        text,
-    };
+    let finding = |(kind, text)| Finding::assessed(kind, None, true, text);
     no_failover.into_iter().chain(even).map(finding).collect()
 }
 
@@ -272,12 +251,7 @@ fn service_findings(leader: Option<u64>, up: &[&Member]) -> Vec<Finding> {
             Some(Defect::Drivers) => Kind::DriversUnreachable,
             Some(Defect::Agents) | None => Kind::AgentsUnreachable,
         };
-        Some(Finding {
-            kind,
-            node_id: Some(node_id),
-            degrades: true,
-            text,
-        })
+        Some(Finding::assessed(kind, Some(node_id), true, text))
     };
     up.iter().filter_map(finding).collect()
 }
@@ -342,12 +316,8 @@ fn peer_certificates(members: &[Member]) -> impl Iterator<Item = Finding> {
             }
         }
     }
-    found.into_iter().map(|(text, degrades)| Finding {
-        kind: Kind::PeerCertificate,
-        node_id: None,
-        degrades,
-        text,
-    })
+    let finding = |(text, degrades)| Finding::assessed(Kind::PeerCertificate, None, degrades, text);
+    found.into_iter().map(finding)
 }
 
 /// Why `from` does not reach `to`. A link counts only once it has been measured, so a restarted member starts with none.

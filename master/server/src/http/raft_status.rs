@@ -11,9 +11,7 @@ use serde::Serialize;
 
 use super::answer::{json, parameters};
 use crate::actor::Context;
-use crate::backup::completeness;
-use crate::health::warnings::Warnings;
-use crate::health::{self, Member, Report, Responses};
+use crate::health::{self, Member, Report, Reported, Responses, Topic, assess, reported};
 
 #[derive(Serialize)]
 struct PositionJson {
@@ -119,14 +117,11 @@ struct StatusJson<'a> {
     disk_full: bool,
     running: bool,
     fatal: Option<&'a str>,
-    /// What else an operator has to know, a sentence each.
-    notices: &'a [String],
-    /// Open ports, certificates, agents, quotas and backups that need attention, a sentence each. The cluster works all the same.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    warnings: Vec<String>,
-    /// The entry of the troubleshooting page for each of them.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    warning_topics: Vec<&'static str>,
+    /// It leads, but serves nothing until a restore or an import is complete.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    awaits_restore: bool,
+    #[serde(flatten)]
+    reported: Reported,
     /// The region and the zone of this master's `--domain`.
     #[serde(skip_serializing_if = "Option::is_none")]
     region: Option<&'a str>,
@@ -211,9 +206,8 @@ fn status_json<'a>(
         disk_full: status.disk_full,
         running: status.running,
         fatal: status.fatal.as_deref(),
-        notices: &status.notices,
-        warnings: Vec::new(),
-        warning_topics: Vec::new(),
+        awaits_restore: false,
+        reported: Reported::default(),
         region: None,
         zone: None,
         local_region: None,
@@ -237,12 +231,12 @@ pub(super) async fn status(
     rights: &Rights,
 ) -> HttpResponse {
     let parameters = parameters(request);
-    let responses = match parameters.get("members").map(String::as_str) {
+    let mut responses = match parameters.get("members").map(String::as_str) {
         None | Some("false") => None,
         Some("true") => {
             let mut responses = Responses::collect(context).await;
             let authorization = request.headers.get("Authorization");
-            responses.add_certificates(context, client, authorization).await;
+            responses.add_others(context, client, authorization).await;
             Some(responses)
         }
         Some(other) => {
@@ -252,10 +246,8 @@ pub(super) async fn status(
             );
         }
     };
-    let mut status = context.log.status().peek().clone();
+    let status = context.log.status().peek().clone();
     let published = context.published.load();
-    let incomplete = completeness::notice(context, &status, &published.registry);
-    status.notices.extend(incomplete);
     let survey = context.log.survey().peek().clone();
     let own = context.config.support();
     let holders = crate::replication::agreement::version_holders(context, &context.log.descriptions());
@@ -266,17 +258,29 @@ pub(super) async fn status(
         ..versions_json(published.registry.version(), &own, &survey, &status)
     };
     let applied = (published.applied.index, published.registry.state_hash());
-    let warnings = Warnings::collect(context, rights);
+    let (findings, health) = (reported::own(context, Some(rights)), health::own_report(context));
+    let (list, members) = match &mut responses {
+        Some(responses) => {
+            responses.add_own(context, findings.clone());
+            let members = responses.members(&status);
+            (responses.list(&assess(responses.leader(), &members)), Some(members))
+        }
+        None => (
+            findings.iter().filter(|it| !health.repeats(it)).cloned().collect(),
+            None,
+        ),
+    };
     let (region, zone) = context.config.location().unzip();
     let answer = StatusJson {
         history: Some(context.log.history()),
-        warnings: warnings.texts,
-        warning_topics: warnings.topics,
+        awaits_restore: published.registry.cluster().leader.is_none()
+            && findings.iter().any(|it| it.topic == Topic::IncompleteRestore),
+        reported: Reported::new(&findings, list),
         region,
         zone,
         local_region: published.registry.local_domain().map(|local| &*local.region),
-        health: Some(health::own_report(context)),
-        members: responses.map(|responses| responses.members(&status)),
+        health: Some(health),
+        members,
         began_with: BeganWithJson::of(&published.registry),
         ..status_json(&status, applied, versions)
     };

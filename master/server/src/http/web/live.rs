@@ -58,7 +58,7 @@ pub(super) fn start(web: &Arc<Web>, query: Query) -> Result<HttpResponse, Answer
         tokio::select! {
             () = events.closed() => {}
             () = send_leader(&web, &events) => {}
-            () = send_pages(&web, &query, &events) => {}
+            () = send_pages(&web, query, &events) => {}
         }
         drop(permit);
     });
@@ -82,14 +82,14 @@ async fn send_leader(web: &Web, events: &mpsc::Sender<Bytes>) {
 }
 
 /// Ends when this master cannot confirm its lead: the script then asks again, and reaches the next leader.
-async fn send_pages(web: &Arc<Web>, query: &Query, events: &mpsc::Sender<Bytes>) {
+async fn send_pages(web: &Arc<Web>, mut query: Query, events: &mpsc::Sender<Bytes>) {
     let mut sent = Bytes::new();
     loop {
         sleep(INTERVAL).await;
-        if web.prepare(query).await.is_err() {
+        if web.prepare(&mut query).await.is_err() {
             return;
         }
-        let Some(event) = web.pace.in_turn(page_event(web, query)).await else {
+        let Some(event) = web.pace.in_turn(page_event(web, &query)).await else {
             return;
         };
         if event != sent && events.send(event.clone()).await.is_err() {

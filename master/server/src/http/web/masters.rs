@@ -1,10 +1,10 @@
 //! The masters as this one sees them, and what is wrong with them. Needs no leader.
 
 use std::collections::BTreeMap;
-use std::sync::Mutex;
+use std::fmt;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use libprocess::HttpClient;
 use master_core::Encoded;
 use pages::page::{AutopilotEvent, MastersPage};
 use pages::path;
@@ -12,50 +12,68 @@ use pages::view::{Leader, Master, MasterHealth, MasterRole, Masters, MastersWith
 use proto::v1::MasterInfo;
 use replicated_log::{Presence, Status};
 use seams::Peek;
+use tokio::sync::OnceCell;
 use tokio::time::Instant;
 
 use super::query::Query;
 use super::{Web, failovers, locked};
 use crate::actor::Context;
 use crate::actor::leader::LeaderView;
-use crate::health::{Assessment, Finding, Kind, Member, Responses, assess};
+use crate::health::{Assessment, Finding, Kind, Member, Responses, Topic, assess, reported};
 
 /// For how long the responses to a roll call are used.
 const ROLL_CALL_LIFETIME: Duration = Duration::from_secs(1);
 
 /// The last roll call.
-#[derive(Debug, Default)]
+#[derive(Default)]
 pub(super) struct Roll {
-    /// Its time, and whether it included certificates. Held during a roll call, so that all who ask meanwhile share it.
-    called: tokio::sync::Mutex<Option<(Instant, bool)>>,
-    responses: Mutex<Responses>,
+    /// Held during a roll call, so that all who ask meanwhile share it.
+    called: tokio::sync::Mutex<Option<(Instant, Responses)>>,
+    /// The same with what the other members tell a reader, by its `Authorization`.
+    readers: Mutex<BTreeMap<Option<String>, Arc<OnceCell<Responses>>>>,
     /// Also of those that do not answer now.
     addresses: Mutex<BTreeMap<u64, String>>,
 }
 
+/// Leaves out the readers' credentials.
+impl fmt::Debug for Roll {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Roll").finish_non_exhaustive()
+    }
+}
+
 impl Roll {
-    /// Without the other members' certificates.
-    pub(super) async fn refresh(&self, context: &Context) {
-        self.call(context, None).await;
+    /// Without warnings, and without the other members' certificates.
+    pub(super) async fn for_anyone(&self, context: &Context) -> Responses {
+        let mut responses = self.call(context).await;
+        responses.add_own(context, reported::own(context, None));
+        responses
     }
 
-    /// With the other members' certificates, which are read in the name of the page's reader.
-    pub(super) async fn refresh_for(&self, web: &Web, query: &Query) {
-        self.call(&web.context, Some((&web.client, query))).await;
-    }
-
-    async fn call(&self, context: &Context, reader: Option<(&HttpClient, &Query)>) {
-        let mut called = self.called.lock().await;
-        if called
-            .is_some_and(|(at, is_complete)| at.elapsed() < ROLL_CALL_LIFETIME && (is_complete || reader.is_none()))
-        {
-            return;
-        }
-        let mut responses = Responses::collect(context).await;
-        if let Some((client, query)) = reader {
+    /// The other members are asked in the name of the page's reader.
+    pub(super) async fn for_reader(&self, web: &Web, query: &Query) -> Responses {
+        let (context, mut responses) = (&web.context, self.call(&web.context).await);
+        let cached = Arc::clone(locked(&self.readers).entry(query.authorization.clone()).or_default());
+        let fetch = || async {
             let authorization = query.authorization.as_deref();
-            responses.add_certificates(context, client, authorization).await;
+            responses.add_others(context, &web.client, authorization).await;
+            responses
+        };
+        let mut responses = cached.get_or_init(fetch).await.clone();
+        responses.add_own(context, reported::own(context, Some(&query.rights)));
+        responses
+    }
+
+    pub(super) fn forget_readers(&self) {
+        locked(&self.readers).clear();
+    }
+
+    async fn call(&self, context: &Context) -> Responses {
+        let mut called = self.called.lock().await;
+        if let Some((_, responses)) = called.as_ref().filter(|(at, _)| at.elapsed() < ROLL_CALL_LIFETIME) {
+            return responses.clone();
         }
+        let responses = Responses::collect(context).await;
         let said = responses
             .present
             .iter()
@@ -67,8 +85,9 @@ impl Roll {
                 .all(|it| it.is_ascii_alphanumeric() || ".-_:".contains(it))
         };
         locked(&self.addresses).extend(said.filter(|(_, address)| is_plain(address)));
-        *locked(&self.responses) = responses;
-        *called = Some((Instant::now(), reader.is_some()));
+        self.forget_readers();
+        *called = Some((Instant::now(), responses.clone()));
+        responses
     }
 
     /// Where the members' pages are; they are asked while one is not known.
@@ -87,7 +106,7 @@ impl Roll {
                 .collect()
         };
         if known().len() < members.len() {
-            self.refresh(context).await;
+            self.call(context).await;
         }
         known()
     }
@@ -98,11 +117,11 @@ fn address(info: &Encoded<MasterInfo>) -> String {
     format!("{}:{}", info.hostname(), info.port)
 }
 
-pub(super) fn masters(web: &Web) -> Masters {
-    with_health(web).masters
+pub(super) fn masters(web: &Web, responses: &Responses) -> Masters {
+    with_health(web, responses).masters
 }
 
-fn with_health(web: &Web) -> MastersWithHealth {
+fn with_health(web: &Web, responses: &Responses) -> MastersWithHealth {
     let context = &web.context;
     let status = context.log.status().peek().clone();
     // A master that has died before anybody asked it is known if it has ever led.
@@ -122,7 +141,6 @@ fn with_health(web: &Web) -> MastersWithHealth {
             term: record.term,
             since: record.announced_at.0,
         });
-    let responses = locked(&web.roll.responses).clone();
     let members = responses.members(&status);
     let verdict = assess(responses.leader(), &members);
     let row = |member: &Member| {
@@ -133,7 +151,7 @@ fn with_health(web: &Web) -> MastersWithHealth {
         node_id: status.node_id,
         term: status.term,
         cluster_version: context.log.version(),
-        problems: problems(&status, leader.is_some(), &verdict),
+        problems: problems(&status, leader.is_some(), &verdict, responses),
         leader,
         quorum: Quorum {
             voters: status.voters.len(),
@@ -150,8 +168,10 @@ fn with_health(web: &Web) -> MastersWithHealth {
     }
 }
 
-pub(super) fn page(web: &Web) -> MastersPage {
-    let (mut page, autopilot) = (MastersPage::new(with_health(web)), web.context.log.autopilot());
+pub(super) fn page(web: &Web, responses: &Responses) -> MastersPage {
+    let mut masters = with_health(web, responses);
+    masters.masters.problems.extend(warnings(responses));
+    let (mut page, autopilot) = (MastersPage::new(masters), web.context.log.autopilot());
     (page.autopilot.paused, page.autopilot.plan) = (autopilot.paused, autopilot.plan);
     let events = autopilot.events.into_iter();
     page.autopilot.events = events
@@ -201,7 +221,7 @@ fn sentence(finding: &Finding) -> String {
     format!("{}{rest}.", first.to_ascii_uppercase())
 }
 
-fn problems(status: &Status, has_leader: bool, verdict: &Assessment) -> Vec<Problem> {
+fn problems(status: &Status, has_leader: bool, verdict: &Assessment, responses: &Responses) -> Vec<Problem> {
     let mut problems = Vec::new();
     let mut say = |severity, text: &str, advice: &str| {
         problems.push(Problem {
@@ -248,17 +268,52 @@ fn problems(status: &Status, has_leader: bool, verdict: &Assessment) -> Vec<Prob
         );
     }
     // The headline above stands for `NoFailover`.
-    for finding in verdict
+    let assessed = verdict
         .findings
         .iter()
-        .filter(|finding| finding.kind != Kind::NoFailover)
-    {
-        say(Severity::Warning, &sentence(finding), finding.kind.advice());
-    }
-    for notice in &status.notices {
-        say(Severity::Warning, &format!("Master {}: {notice}", status.node_id), "");
-    }
+        .filter(|finding| finding.kind != Kind::NoFailover);
+    let reported = responses.findings.values().flatten().filter(|finding| finding.degrades);
+    problems.extend(assessed.chain(reported).map(|finding| problem(finding, &[])));
     problems
+}
+
+/// The warnings that masters report by themselves, each once.
+pub(super) fn warnings(responses: &Responses) -> Vec<Problem> {
+    let mut by_text: BTreeMap<&str, (&Finding, Vec<String>)> = BTreeMap::new();
+    for (node_id, findings) in &responses.findings {
+        for warning in findings.iter().filter(|finding| !finding.degrades) {
+            let (_, masters) = by_text.entry(&warning.text).or_insert((warning, Vec::new()));
+            masters.push(node_id.to_string());
+        }
+    }
+    by_text
+        .values()
+        .map(|(warning, masters)| problem(warning, masters))
+        .collect()
+}
+
+fn problem(finding: &Finding, reported_by: &[String]) -> Problem {
+    let (advice, page) = match finding.topic {
+        Topic::NoOffers => ("Check its capabilities, roles and constraints.", path::WHY_NOT),
+        Topic::SettingsDiffer | Topic::Zone | Topic::SettingMistake => ("Check the masters' flags.", path::MASTERS),
+        _ => (finding.kind.advice(), path::MASTERS),
+    };
+    let source = match reported_by {
+        [] => None,
+        [only] => Some(format!("Reported by master {only}.")),
+        all => Some(format!("Reported by masters {}.", all.join(", "))),
+    };
+    let runbook = finding.topic.runbook().map(|entry| format!("See {entry}."));
+    let advice = (!advice.is_empty()).then(|| advice.to_owned());
+    Problem {
+        severity: Severity::Warning,
+        text: match (finding.kind, finding.node_id) {
+            (Kind::Reported, Some(node_id)) if finding.degrades => format!("Master {node_id}: {}", finding.text),
+            _ => sentence(finding),
+        },
+        advice: Vec::from_iter([advice, source, runbook].into_iter().flatten()).join(" "),
+        page: page.to_owned(),
+    }
 }
 
 #[cfg(test)]
@@ -305,7 +360,7 @@ mod tests {
             };
             let verdict = assess(responses.leader(), &responses.members(&status));
             assert_eq!(verdict.failure_tolerance, usize::from(expected.is_none()));
-            let problems = problems(&status, true, &verdict);
+            let problems = problems(&status, true, &verdict, &responses);
             assert_eq!(problems.last().map(|problem| problem.text.as_str()), expected);
         }
     }

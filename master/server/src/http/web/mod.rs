@@ -119,7 +119,7 @@ impl Web {
     pub(super) async fn answer(self: &Arc<Self>, request: &HttpRequest, caller: &Caller) -> Answer {
         let answered = async {
             let mut query = Query::read(request, caller)?;
-            self.prepare(&query).await?;
+            self.prepare(&mut query).await?;
             if request.method == "POST" {
                 return action::carry_out(self, &query, request, caller).await;
             }
@@ -136,9 +136,9 @@ impl Web {
     }
 
     /// The part of a page that waits for other masters.
-    async fn prepare(&self, query: &Query) -> Result<(), Answer> {
+    async fn prepare(&self, query: &mut Query) -> Result<(), Answer> {
         if matches!(query.path.as_str(), path::OVERVIEW | path::MASTERS) {
-            self.roll.refresh_for(self, query).await;
+            query.masters = Arc::new(self.roll.for_reader(self, query).await);
         }
         if query::is_local(&query.path) {
             Ok(())
@@ -155,7 +155,7 @@ impl Web {
                 page.problems.extend(stuck::problem(&stuck));
                 Box::new(page)
             }
-            path::MASTERS => Box::new(masters::page(self)),
+            path::MASTERS => Box::new(masters::page(self, &query.masters)),
             path::FAILOVERS => Box::new(failovers::history(self)),
             path::WHY_NOT => {
                 let mut page = ExplanationPage::default();

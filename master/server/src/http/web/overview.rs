@@ -13,7 +13,6 @@ use super::scene::Scene;
 use super::{Web, agents, frameworks, locked, masters, tasks, usage};
 use crate::actor::reply::Answer;
 use crate::http::sums::Sums;
-use crate::leadership::offers::starvation;
 use crate::replication::agreement;
 
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(5);
@@ -67,6 +66,7 @@ pub(super) async fn keep_sampling(web: Weak<Web>) {
                 at: web.now(),
                 resources,
             });
+            web.roll.forget_readers();
             web.usage.drop_idle();
             web.task_totals.drop_if_idle();
             web.task_index.drop_if_idle();
@@ -79,7 +79,7 @@ pub(super) async fn keep_sampling(web: Weak<Web>) {
 
 pub(super) fn overview(scene: &Scene) -> Result<OverviewPage, Answer> {
     let web = &scene.web;
-    let masters = masters::masters(web);
+    let masters = masters::masters(web, &scene.query.masters);
     let agents = agents::counts(scene);
     let mut frameworks = BTreeMap::new();
     for framework in scene.frameworks() {
@@ -98,7 +98,7 @@ pub(super) fn overview(scene: &Scene) -> Result<OverviewPage, Answer> {
         masters.problems,
         problems(&agents, &frameworks),
         impaired_agents(web),
-        setting_problems(scene),
+        masters::warnings(&scene.query.masters),
         task_problems(scene, &page),
     ]
     .concat();
@@ -167,33 +167,6 @@ fn impaired_agents(web: &Web) -> Vec<Problem> {
         advice: "Check their free space, open files and containerd. Offers resume automatically.".to_owned(),
         page: path::WHY_NOT.to_owned(),
     }))
-}
-
-/// The warnings of `mesoraft status` about flags, and about frameworks that get no offers.
-fn setting_problems(scene: &Scene) -> Vec<Problem> {
-    let context = &scene.web.context;
-    let problem = |advice: &'static str, page: &'static str| {
-        move |warning: String| {
-            let mut characters = warning.chars();
-            let first = characters.next().map(|it| it.to_ascii_uppercase());
-            Problem {
-                severity: Severity::Warning,
-                text: first.into_iter().chain(characters).chain(['.']).collect(),
-                advice: advice.to_owned(),
-                page: page.to_owned(),
-            }
-        }
-    };
-    let starved = starvation::warnings(context, &scene.query.rights).into_iter();
-    let flags = agreement::warnings(context)
-        .into_iter()
-        .chain(agreement::zone_warning(context))
-        .chain(context.whitelist.warning())
-        .chain(context.config.warnings.iter().cloned());
-    starved
-        .map(problem("Check its capabilities, roles and constraints.", path::WHY_NOT))
-        .chain(flags.map(problem("Check the masters' flags.", path::MASTERS)))
-        .collect()
 }
 
 fn task_problems(scene: &Scene, workload: &OverviewPage) -> Vec<Problem> {

@@ -1,5 +1,7 @@
 //! What a page is asked for, and by whom.
 
+use std::sync::Arc;
+
 use authorization::Rights;
 use libprocess::{HttpRequest, percent};
 use pages::path;
@@ -7,6 +9,7 @@ use pages::view::{List, Word};
 
 use super::refusal;
 use crate::actor::reply::Answer;
+use crate::health::Responses;
 use crate::http::answer::{Parameters, parameters};
 use crate::http::caller::Caller;
 
@@ -49,6 +52,8 @@ pub(super) struct Query {
     pub(super) rights: Rights,
     /// The header, for agents that ask who reads their files and statistics.
     pub(super) authorization: Option<String>,
+    /// The masters as this reader may see them, for the pages that show their health.
+    pub(super) masters: Arc<Responses>,
 }
 
 impl Query {
@@ -66,6 +71,7 @@ impl Query {
             with_details: Format::of(request) != Format::Json,
             rights: caller.rights.clone(),
             authorization: request.headers.get("Authorization").map(str::to_owned),
+            masters: Arc::default(),
         };
         query.with_details |= query.flag("details")?;
         Ok(query)
@@ -78,6 +84,7 @@ impl Query {
             parameters: Parameters::new(),
             rights: self.rights.clone(),
             authorization: self.authorization.clone(),
+            masters: Arc::default(),
             ..*self
         }
     }

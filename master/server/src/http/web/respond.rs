@@ -100,8 +100,8 @@ impl Web {
         if is_browser && is_shown && !has_header(&response, POLICY_HEADER) {
             let mut page = failure(&response);
             if response.status == 503 {
-                self.roll.refresh(&self.context).await;
-                page.masters = Some(masters::masters(self));
+                let responses = self.roll.for_anyone(&self.context).await;
+                page.masters = Some(masters::masters(self, &responses));
             }
             let masters = self.roll.addresses(&self.context).await;
             response = self.document(
