@@ -145,6 +145,8 @@ pub(crate) async fn observe(
             None if is_current => is_proven = true,
             None => queued += 1,
         }
+        // No operation waits for the end of a pressure, which its pods may cause.
+        let problem = problem.or_else(|| pressure(node?));
         problems.extend(problem.map(|problem| (problem, hostname)));
     }
     for (id, name) in absent.iter().filter(|(id, _)| !gone.contains(*id)) {
@@ -209,6 +211,18 @@ fn cached() -> ListParams {
 fn kubelet_version(node: &Node) -> Option<Version> {
     let reported = &node.status.as_ref()?.node_info.as_ref()?.kubelet_version;
     reported.split(['-', '+']).next()?.parse().ok()
+}
+
+/// Kubernetes taints such a node, and starts no pod on it, although it is `Ready`.
+fn pressure(node: &Node) -> Option<Problem> {
+    let mut conditions = node.status.as_ref()?.conditions.iter().flatten();
+    let found = conditions.find(|it| matches!(&*it.type_, "DiskPressure" | "PIDPressure") && it.status == "True")?;
+    let reason = format!(
+        "it has {}, and starts no pods; see `kubectl describe node {}`",
+        found.type_,
+        node.name_any()
+    );
+    Some(Problem::Unready(reason))
 }
 
 fn node_problem(node: &Node, spec: &Spec) -> Option<Problem> {
@@ -404,6 +418,22 @@ mod tests {
         );
         assert_eq!(problem(true, "MachineUnfit", "True"), unready("framework"));
         assert_eq!(problem(true, "Ready", "True"), None);
+    }
+
+    #[test]
+    fn a_node_whose_disk_is_nearly_full_starts_no_pods() {
+        let problem = |kind, status| {
+            let conditions = json!([{"type": "Ready", "status": "True"}, {"type": kind, "status": status}]);
+            pressure(&from_value(json!({"metadata": {"name": "n1"}, "status": {"conditions": conditions}})).unwrap())
+        };
+        let reason = "it has DiskPressure, and starts no pods; see `kubectl describe node n1`";
+        assert_eq!(
+            problem("DiskPressure", "True"),
+            Some(Problem::Unready(reason.to_owned()))
+        );
+        assert_eq!(problem("DiskPressure", "False"), None);
+        // It still admits pods that request memory.
+        assert_eq!(problem("MemoryPressure", "True"), None);
     }
 
     #[test]
