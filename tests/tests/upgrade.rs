@@ -84,8 +84,8 @@ fn wait_for_survey(cluster: &mut Cluster) -> Result<()> {
 /// The changed rule applies to this command, which is also too large for sled.
 fn set_weight(cluster: &mut Cluster, weight: u8) -> Result<()> {
     let port = cluster.leader_port()?;
-    let roles = (0..200)
-        .map(|team| format!("engineering/team-{team:01400}"))
+    let roles = (0..320)
+        .map(|team| format!("engineering/team-{team:0900}"))
         .chain(["web".to_owned()]);
     let body = Value::from_iter(roles.map(|role| json!({"role": role, "weight": weight}))).to_string();
     let answer = http::request(port, "PUT", "/weights", &[], body.as_bytes(), http::TIMEOUT)?;
