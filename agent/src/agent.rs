@@ -202,9 +202,7 @@ impl Agent {
         let finder = LeaderFinder::new(&masters, seams.clone()).sharing_with(&links);
         let authentication = Authentication::new(&config, pid.clone()).map(|it| it.claiming(&seams, &info.hostname));
         let credentials = CredentialsHandle {
-            own: authentication
-                .as_ref()
-                .map(|authentication| authentication.credential.clone()),
+            own: authentication.as_ref().map(|it| it.credential.clone()),
             http,
             acls,
             principals,
