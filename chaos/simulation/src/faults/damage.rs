@@ -169,7 +169,11 @@ impl Run {
                 let writes = inner_records(content).filter_map(|at| Some((ledger::number_at(&content[at..])?, at)));
                 let writes = BTreeSet::from_iter(writes.filter(|(number, _)| kept.contains(number)));
                 // Recent entries are those that the members may disagree about.
-                let (_, at) = writes.into_iter().rev().take(random.between(1, 4) as usize).last()?;
+                let (_, at) = writes
+                    .into_iter()
+                    .rev()
+                    .take(random.between(1, 4) as usize)
+                    .next_back()?;
                 content[at] ^= 1;
                 Some(at)
             });
