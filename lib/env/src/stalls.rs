@@ -14,20 +14,22 @@ const REMEMBERED: Duration = Duration::from_secs(60);
 
 static TABLE: Mutex<Table> = Mutex::new(Table {
     next_id: 0,
-    running: BTreeMap::new(),
+    waits: BTreeMap::new(),
+    loops: BTreeMap::new(),
     ended: BTreeMap::new(),
 });
 
 struct Table {
     next_id: u64,
-    running: BTreeMap<u64, Work>,
+    waits: BTreeMap<u64, Work>,
+    /// Apart from the waits, which every agent of a benchmark's process lists.
+    loops: BTreeMap<u64, Work>,
     ended: BTreeMap<Cow<'static, str>, Instant>,
 }
 
 struct Work {
     what: Cow<'static, str>,
     due: Instant,
-    is_loop: bool,
 }
 
 fn table() -> MutexGuard<'static, Table> {
@@ -44,13 +46,15 @@ impl Guard {
         let (mut table, due) = (table(), Instant::now() + limit);
         table.next_id += 1;
         let id = table.next_id;
-        table.running.insert(id, Work { what, due, is_loop });
+        let running = if is_loop { &mut table.loops } else { &mut table.waits };
+        running.insert(id, Work { what, due });
         Guard(id)
     }
 
     /// An [`event_loop`] has made progress.
     pub fn renew(&self) {
-        if let Some(work) = table().running.get_mut(&self.0) {
+        let Table { loops, waits, .. } = &mut *table();
+        if let Some(work) = loops.get_mut(&self.0).or_else(|| waits.get_mut(&self.0)) {
             work.due = Instant::now() + LOOP_LIMIT;
         }
     }
@@ -59,7 +63,8 @@ impl Guard {
 impl Drop for Guard {
     fn drop(&mut self) {
         let (mut table, now) = (table(), Instant::now());
-        if let Some(work) = table.running.remove(&self.0).filter(|it| it.due <= now && !it.is_loop) {
+        table.loops.remove(&self.0);
+        if let Some(work) = table.waits.remove(&self.0).filter(|it| it.due <= now) {
             table.ended.insert(work.what, now);
         }
     }
@@ -83,7 +88,7 @@ pub fn event_loop(name: &'static str) -> Guard {
 /// The name of an [`event_loop`] that is overdue.
 pub fn stuck_loop() -> Option<String> {
     let (table, now) = (table(), Instant::now());
-    let stuck = table.running.values().find(|it| it.is_loop && it.due <= now);
+    let stuck = table.loops.values().find(|it| it.due <= now);
     stuck.map(|it| it.what.to_string())
 }
 
@@ -91,7 +96,7 @@ pub fn stuck_loop() -> Option<String> {
 pub fn warnings() -> Vec<String> {
     let (mut table, now) = (table(), Instant::now());
     table.ended.retain(|_, at| now.duration_since(*at) < REMEMBERED);
-    let overdue = table.running.values().filter(|it| !it.is_loop && it.due <= now);
+    let overdue = table.waits.values().filter(|it| it.due <= now);
     let all = BTreeSet::from_iter(overdue.map(|it| &it.what).chain(table.ended.keys()));
     all.into_iter().map(|what| format!("{what} has stalled")).collect()
 }
