@@ -32,7 +32,7 @@ pub use compat::*;
 pub use config::logging_level::LogControl;
 pub use config::rate_limits::RateLimits;
 pub use config::{ConfigError, DetectionConfig, FollowerMode, MasterConfig, RemovalRate};
-pub use http::zookeeper::imported_node;
+pub use http::operator::zookeeper::imported_node;
 pub use master::{Master, StartError};
 pub use relay::{LocalClients, RelaySettings};
 pub use security::access::Access;

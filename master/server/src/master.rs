@@ -140,7 +140,7 @@ impl Service for Starting {
     }
 
     fn aborts_on_stop(&self, response: &HttpResponse) -> bool {
-        crate::http::stream_end::is_response_aborted(response)
+        crate::http::shared::stream_end::is_response_aborted(response)
     }
 }
 
@@ -299,7 +299,7 @@ impl Master {
 
     /// All counters of this replica by their names in `/metrics/snapshot`, since it was started.
     pub fn counters(&self) -> BTreeMap<String, u64> {
-        crate::http::metrics::counters(&self.context)
+        crate::http::monitoring::metrics::counters(&self.context)
     }
 
     /// The hash of the registry as last applied here, with the index it was applied at. Equal index, equal hash, on

@@ -1,5 +1,5 @@
 //! Counters of this replica. Names are Mesos's where Mesos has the metric; the endpoint adds what the registry and Raft
-//! know (`http/metrics.rs`).
+//! know (`http/monitoring/metrics.rs`).
 
 mod allocation_runs;
 mod registrar;

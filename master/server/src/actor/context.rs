@@ -14,7 +14,7 @@ use super::leader::LeaderView;
 use super::mailbox::Mailbox;
 use crate::config::MasterConfig;
 use crate::config::logging_level::LoggingLevel;
-use crate::http::event_streams::EventStreams;
+use crate::http::operator::event_streams::EventStreams;
 use crate::leadership::Completion;
 use crate::metrics::Metrics;
 use crate::replication::event_log::EventLog;

@@ -22,7 +22,7 @@ use master_core::registry::{Agent, AgentRecord};
 use pages::view::{Explanation, Filter, List, Named, OfferRecord, PastOffer, Pod, ReasonCount};
 
 use crate::actor::{self, Context};
-use crate::http::visible::Visible;
+use crate::http::shared::visible::Visible;
 use crate::leadership::{Fate, Leadership};
 pub(crate) use question::Question;
 use reason::Reason;

@@ -2,7 +2,7 @@
 
 use libprocess::Routes;
 
-use super::{files, maintenance, operations};
+use crate::http::operator::{files, maintenance, operations};
 use crate::security::authentication::Realm;
 
 /// Where a request goes.

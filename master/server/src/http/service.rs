@@ -10,20 +10,23 @@ use seams::Peek;
 use serde_json::Value;
 use tokio::time::Instant;
 
-use super::caller::{Caller, forbidden};
-use super::proxy::{self, Forwarder};
 use super::routes::{Route, routes};
-use super::snapshot::Snapshots;
 use super::web::Web;
-use super::{
-    files, gateway, guard, help, identities, kubernetes, legacy, logging, maintenance, metrics, operations, operator,
-    quota, raft_status, redirect, scheduler, system, weights, zookeeper,
-};
+use super::{legacy, operator, scheduler};
 use crate::actor::leader::LeaderView;
 use crate::actor::reply::Answer;
 use crate::actor::{Context, Input, leader};
 use crate::config::FollowerMode;
 use crate::health::rejected_subscriptions::Applicant;
+use crate::http::legacy::help;
+use crate::http::monitoring::{metrics, raft_status, system};
+use crate::http::operator::snapshot::Snapshots;
+use crate::http::operator::{
+    files, identities, kubernetes, logging, maintenance, operations, quota, weights, zookeeper,
+};
+use crate::http::shared::caller::{Caller, forbidden};
+use crate::http::shared::proxy::{self, Forwarder};
+use crate::http::shared::{gateway, guard, redirect};
 use crate::leadership::peers::names;
 use crate::leadership::unavailable;
 use crate::relay;

@@ -95,7 +95,7 @@ mod tests {
     #[tokio::test]
     async fn a_scrape_sees_a_run_wait_and_then_what_it_took() {
         let master = master().await;
-        let scrape = || crate::http::metrics::collect(master.context());
+        let scrape = || crate::http::monitoring::metrics::collect(master.context());
         let mut log = Fixture::new();
         log.framework(&[]);
         let mut led = Led::new(master.context(), log);

@@ -11,7 +11,7 @@ use master_core::ids::FrameworkId;
 use pages::text::printable;
 use tokio::time::Instant;
 
-use crate::http::visible::Visible;
+use crate::http::shared::visible::Visible;
 
 const WINDOW: Duration = Duration::from_secs(5);
 /// In one window. Beyond it, the half with the fewest requests is forgotten.

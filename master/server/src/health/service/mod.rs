@@ -35,7 +35,7 @@ pub(super) use self::evidence::{Defect, Evidence, Voters};
 use self::persistence::{Load, Persistence};
 use self::ports::PortProbes;
 use crate::actor::Context;
-use crate::http::detours::Detours;
+use crate::http::scheduler::detours::Detours;
 use crate::leadership::agents::impaired::{self, Reasons};
 use crate::replication::member_addresses::MemberAddresses;
 

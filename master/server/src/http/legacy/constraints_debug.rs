@@ -6,7 +6,7 @@ use master_core::allocator::{AgentFacts, excluded_agents};
 use proto::v1::scheduler::OfferConstraints;
 use serde::ser::{Serialize, SerializeMap, Serializer};
 
-use crate::http::visible::Visible;
+use crate::http::shared::visible::Visible;
 use crate::leadership::SoftState;
 
 /// The body; without a leadership there are no frameworks in it.

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::Serialize;
 
-use crate::http::view::View;
+use crate::http::shared::view::View;
 
 #[derive(Default, Serialize)]
 pub(super) struct Counts {

@@ -8,8 +8,8 @@ use super::list::{Labels, List, NOTHING, NoMembers};
 use super::resources::Totals;
 use super::task::{ExecutorJson, fetched, write_tasks};
 use super::writer::Writer;
-use crate::http::answer::Parameters;
-use crate::http::view::{FrameworkView, Usage, View};
+use crate::http::shared::answer::Parameters;
+use crate::http::shared::view::{FrameworkView, Usage, View};
 use crate::leadership::views::soft_state::OfferSoftState;
 
 /// The body of `/frameworks`; `?framework_id=` picks one.

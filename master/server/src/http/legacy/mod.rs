@@ -5,7 +5,9 @@
 mod constraints_debug;
 mod counts;
 mod frameworks;
+pub(super) mod help;
 mod list;
+pub(super) mod registry_json;
 mod resources;
 mod revoked;
 mod roles;
@@ -27,15 +29,15 @@ use proto::v1::VersionInfo;
 use serde::ser::{Serialize, SerializeMap, Serializer};
 
 pub(super) use self::resources::Attributes;
-use super::answer::{Parameters, encode, json, parameters};
-use super::caller::Caller;
-use super::roles::Roles;
 use super::routes::Route;
-use super::state::{local_state, queued_state};
-use super::view::View;
-use super::{guard, registry_json, version_info};
 use crate::actor::reply::{Answer, Reply};
 use crate::actor::{Context, Input};
+use crate::http::shared::answer::{Parameters, encode, json, parameters};
+use crate::http::shared::caller::Caller;
+use crate::http::shared::roles::Roles;
+use crate::http::shared::state::{local_state, queued_state};
+use crate::http::shared::view::View;
+use crate::http::shared::{guard, version_info};
 use crate::version::VERSION;
 
 /// What Mesos says, and the version of this very program.
@@ -88,8 +90,8 @@ pub(super) async fn teardown(context: &Context, caller: &Caller, request: HttpRe
     if request.method != "POST" {
         return HttpResponse::method_not_allowed(&["POST"], request.method).into();
     }
-    if let Err(rejection) = super::limits::check_form(&request.body) {
-        return super::limits::rejected(rejection).into();
+    if let Err(rejection) = crate::http::shared::limits::check_form(&request.body) {
+        return crate::http::shared::limits::rejected(rejection).into();
     }
     let parameters = match decode_query(&String::from_utf8_lossy(&request.body)) {
         Ok(parameters) => parameters,

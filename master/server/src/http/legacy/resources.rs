@@ -7,7 +7,7 @@ use master_core::resources::{Entry, Ranges, Resources, Value, thousandths_to_f64
 use proto::v1;
 use serde::ser::{Serialize, SerializeMap, Serializer};
 
-use crate::http::reservations::reserved_by_role;
+use crate::http::shared::reservations::reserved_by_role;
 
 /// Always shown, in this order, also when there is none of them.
 const ALWAYS: [&str; 4] = ["disk", "mem", "gpus", "cpus"];
@@ -137,7 +137,7 @@ mod tests {
     use proto::ext::resource::{allocated, ranges, scalar, set};
 
     use super::*;
-    use crate::http::reservations::unreserved;
+    use crate::http::shared::reservations::unreserved;
 
     fn json(value: &impl Serialize) -> String {
         serde_json::to_string(value).unwrap()

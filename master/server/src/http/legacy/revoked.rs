@@ -4,7 +4,7 @@ use enrollment::Cause;
 use master_core::registry::AgentRecord;
 use serde::Serialize;
 
-use crate::http::view::View;
+use crate::http::shared::view::View;
 use crate::security::identities::{address_of, known_agents};
 
 #[derive(Serialize)]

@@ -5,8 +5,8 @@ use master_core::resources::thousandths_to_f64;
 use serde::ser::{Serialize, SerializeMap, Serializer};
 
 use super::list::List;
-use crate::http::roles::{Role, Roles};
-use crate::http::sums::Sums;
+use crate::http::shared::roles::{Role, Roles};
+use crate::http::shared::sums::Sums;
 
 /// The body of `/roles`.
 pub(super) struct RolesJson<'a>(pub(super) &'a Roles<'a>);

@@ -8,11 +8,11 @@ use serde::ser::{Serialize, SerializeMap, Serializer};
 use super::list::List;
 use super::resources::{Attributes, Reserved, Totals};
 use super::writer::Writer;
-use crate::http::answer::Parameters;
-use crate::http::endpoint_format::endpoint_format;
-use crate::http::reservations::{reserved_by_role, unreserved};
-use crate::http::view::{AgentView, View};
-use crate::http::visible::Visible;
+use crate::http::shared::answer::Parameters;
+use crate::http::shared::endpoint_format::endpoint_format;
+use crate::http::shared::reservations::{reserved_by_role, unreserved};
+use crate::http::shared::view::{AgentView, View};
+use crate::http::shared::visible::Visible;
 
 /// The body of `/slaves`; `?slave_id=` picks one.
 pub(super) struct Slaves<'a> {

@@ -10,7 +10,7 @@ use super::frameworks::write_frameworks;
 use super::list::{List, NOTHING};
 use super::slaves::{RecoveredJson, write_slaves};
 use super::writer::Writer;
-use crate::http::view::View;
+use crate::http::shared::view::View;
 
 /// Facts about this process that the soft state does not hold.
 pub(super) struct Process {

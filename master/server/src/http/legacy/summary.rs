@@ -10,7 +10,7 @@ use super::frameworks::write_summary;
 use super::list::List;
 use super::resources::Totals;
 use super::slaves::write_slave;
-use crate::http::view::{AgentView, FrameworkView, TasksOf, View};
+use crate::http::shared::view::{AgentView, FrameworkView, TasksOf, View};
 
 /// The states that are counted, in the order they are shown.
 const COUNTED: [TaskState; 10] = [

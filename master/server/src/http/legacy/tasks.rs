@@ -5,8 +5,8 @@ use serde::ser::SerializeMap;
 
 use super::task::{fetched, statuses, write_tasks};
 use super::writer::Writer;
-use crate::http::answer::Parameters;
-use crate::http::view::{TasksOf, View};
+use crate::http::shared::answer::Parameters;
+use crate::http::shared::view::{TasksOf, View};
 
 /// Tasks of one answer when no limit is given.
 const DEFAULT_LIMIT: usize = 100;

@@ -7,10 +7,10 @@ use master_core::machine::{CommandKind, Outcome};
 use proto::v1::AgentId;
 use proto::v1::master::{Call, call};
 
+use super::settings::change;
 use crate::actor::Context;
 use crate::actor::reply::Answer;
-use crate::http::caller::Caller;
-use crate::http::settings::change;
+use crate::http::shared::caller::Caller;
 
 /// Carries out a call that says how an agent is to be used.
 pub(super) async fn call(context: &Context, caller: &Caller, kind: call::Type, call: Call) -> Answer {

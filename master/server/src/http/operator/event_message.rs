@@ -9,7 +9,7 @@ use proto::v1::master::response::{get_agents, get_frameworks};
 use proto::v1::master::{Event, event::Subscribed};
 use proto::v1::scheduler::OfferConstraints;
 
-use crate::http::endpoint_format::endpoint_format;
+use crate::http::shared::endpoint_format::endpoint_format;
 
 /// The event that ends at `position`.
 pub(super) fn event(happened: &Happened, position: EventPosition) -> Event {

@@ -5,10 +5,22 @@
 mod agents;
 mod event_filter;
 mod event_message;
+pub(crate) mod event_streams;
+pub(super) mod files;
+pub(super) mod identities;
+pub(super) mod kubernetes;
+pub(super) mod logging;
+pub(super) mod maintenance;
+pub(super) mod operations;
+pub(super) mod quota;
 mod reads;
+pub(super) mod settings;
+pub(super) mod snapshot;
 mod subscribe;
 mod validate;
+pub(super) mod weights;
 mod writer;
+pub(crate) mod zookeeper;
 
 use std::io;
 
@@ -19,14 +31,15 @@ use proto::limits::Lease;
 use proto::v1::Flag;
 use proto::v1::master::{Call, Response, call, response};
 
-use super::caller::{Caller, forbidden};
 use super::legacy::operator_teardown;
 use super::scheduler::{accepted, content_type, decode, not_acceptable};
-use super::state::{current_state, queued_state};
-use super::view::View;
-use super::{files, logging, maintenance, metrics, operations, quota, version_info, weights};
 use crate::actor::Context;
 use crate::actor::reply::Answer;
+use crate::http::monitoring::metrics;
+use crate::http::shared::caller::{Caller, forbidden};
+use crate::http::shared::state::{current_state, queued_state};
+use crate::http::shared::version_info;
+use crate::http::shared::view::View;
 use crate::leadership::frameworks::stream::MediaType;
 
 /// A large response is compressed and sent in pieces of this size.

@@ -9,11 +9,11 @@ use proto::v1::{self};
 
 use super::event_message;
 use super::writer::{Writer, response};
-use crate::http::endpoint_format::endpoint_format;
-use crate::http::roles::Roles;
-use crate::http::sums::Sums;
-use crate::http::view::{AgentView, FrameworkView, View};
-use crate::http::visible::Visible;
+use crate::http::shared::endpoint_format::endpoint_format;
+use crate::http::shared::roles::Roles;
+use crate::http::shared::sums::Sums;
+use crate::http::shared::view::{AgentView, FrameworkView, View};
+use crate::http::shared::visible::Visible;
 use crate::leadership::frameworks::stream::MediaType;
 use crate::leadership::offers::allocation::bare_offer;
 

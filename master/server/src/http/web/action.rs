@@ -15,8 +15,10 @@ use serde_json::json;
 use super::query::{Format, Query, missing};
 use super::{Web, refusal, tasks};
 use crate::actor::reply::Answer;
-use crate::http::caller::Caller;
-use crate::http::{guard, operator, proxy, settings};
+use crate::http::operator;
+use crate::http::operator::settings;
+use crate::http::shared::caller::Caller;
+use crate::http::shared::{guard, proxy};
 
 /// Stricter than the check of all endpoints: a `POST` that does not say where it comes from is rejected, too.
 pub(super) fn check_origin(request: &HttpRequest) -> Result<(), HttpResponse> {

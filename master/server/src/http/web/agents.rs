@@ -17,8 +17,8 @@ use super::task_index::Filter;
 use super::{refusal, tasks, totals, usage};
 use crate::actor::reply::Answer;
 use crate::http::legacy::Attributes;
-use crate::http::sums::Sums;
-use crate::http::visible::Visible;
+use crate::http::shared::sums::Sums;
+use crate::http::shared::visible::Visible;
 use crate::leadership::views::soft_state::OfferSoftState;
 use crate::leadership::views::web::Absence;
 

@@ -9,7 +9,7 @@ use super::query::Query;
 use super::scene::{agent_name, framework_name, visible_framework};
 use super::{Web, agents, condition, tasks};
 use crate::actor::reply::Answer;
-use crate::http::visible::Visible;
+use crate::http::shared::visible::Visible;
 use crate::replication::event_log::LoggedEvent;
 
 /// How far back a search goes.

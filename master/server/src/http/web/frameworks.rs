@@ -13,7 +13,7 @@ use super::task_index::Filter;
 use super::totals::TaskTotals;
 use super::{refusal, tasks};
 use crate::actor::reply::Answer;
-use crate::http::sums::Sums;
+use crate::http::shared::sums::Sums;
 
 pub(super) fn state(scene: &Scene, id: &FrameworkId) -> FrameworkState {
     match scene.subscriptions.get(id) {

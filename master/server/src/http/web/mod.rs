@@ -42,12 +42,12 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use self::derived::Derived;
 use self::query::{Format, Query};
 use self::respond::View;
-use super::caller::Caller;
-use super::kubernetes;
-use super::proxy::Forwarder;
-use super::state::confirm_lead;
 use crate::actor::Context;
 use crate::actor::reply::Answer;
+use crate::http::operator::kubernetes;
+use crate::http::shared::caller::Caller;
+use crate::http::shared::proxy::Forwarder;
+use crate::http::shared::state::confirm_lead;
 
 /// Live pages, followed logs and downloads at one time. Each holds a few pieces of at most 64 KiB, or a few pages.
 const STREAMS_MAX: usize = 512;

@@ -12,7 +12,7 @@ use super::query::Query;
 use super::scene::{Scene, framework_name};
 use super::{action, agents, frameworks, refusal, tasks};
 use crate::actor::reply::Answer;
-use crate::http::sums::Sums;
+use crate::http::shared::sums::Sums;
 
 /// What follows, or why it would be refused.
 type Consequences = Result<Vec<String>, String>;

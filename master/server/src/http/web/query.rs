@@ -10,8 +10,8 @@ use pages::view::{List, Word};
 use super::refusal;
 use crate::actor::reply::Answer;
 use crate::health::Responses;
-use crate::http::answer::{Parameters, parameters};
-use crate::http::caller::Caller;
+use crate::http::shared::answer::{Parameters, parameters};
+use crate::http::shared::caller::Caller;
 
 /// Rows of a list unless `limit` says otherwise.
 const LIMIT: usize = 50;
@@ -58,7 +58,7 @@ pub(super) struct Query {
 
 impl Query {
     pub(super) fn read(request: &HttpRequest, caller: &Caller) -> Result<Query, Answer> {
-        crate::http::limits::check_form(&request.body).map_err(|it| refusal(it.status(), it.to_string()))?;
+        crate::http::shared::limits::check_form(&request.body).map_err(|it| refusal(it.status(), it.to_string()))?;
         let parameters = match request.method {
             "POST" => percent::decode_query(&String::from_utf8_lossy(&request.body))
                 .map_err(|error| refusal(400, format!("The form cannot be read: {error}")))?,

@@ -6,7 +6,7 @@ use serde::Serialize;
 
 use super::query::{Format, Query};
 use super::{Web, live, masters};
-use crate::http::answer::{Parameters, json, parameters};
+use crate::http::shared::answer::{Parameters, json, parameters};
 
 const POLICY_HEADER: &str = "Content-Security-Policy";
 

@@ -21,8 +21,8 @@ use super::scene::{Scene, agent_address, agent_name, framework_name, visible_fra
 use super::task_index::{Filter, States};
 use super::{Web, command, condition, refusal, respond};
 use crate::actor::reply::Answer;
-use crate::http::sums::Sums;
-use crate::http::visible::Visible;
+use crate::http::shared::sums::Sums;
+use crate::http::shared::visible::Visible;
 use crate::leadership::views::web::Absence;
 
 /// For how long the page of a task waits for its log: it is needed most when the agent hangs.

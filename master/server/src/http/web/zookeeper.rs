@@ -7,9 +7,9 @@ use zookeeper_tree::{Acl, Credentials, Node, NodeKind, Session, Tree};
 use super::query::Query;
 use super::{Web, refusal};
 use crate::actor::reply::Answer;
-use crate::http::caller::forbidden;
-use crate::http::guard;
-use crate::http::zookeeper::{child_path, store_is_off, without_data};
+use crate::http::operator::zookeeper::{child_path, store_is_off, without_data};
+use crate::http::shared::caller::forbidden;
+use crate::http::shared::guard;
 use crate::replication::agreement;
 
 /// Ephemeral nodes of a session among which one is sought that may be shown.

@@ -9,7 +9,7 @@ use master_core::ids::FrameworkId;
 use pages::text::printable;
 
 use crate::actor::Context;
-use crate::http::visible::Visible;
+use crate::http::shared::visible::Visible;
 use crate::leadership::handlers::Explainer;
 
 /// Agents after which a check takes no further framework. The first agent usually settles one.

@@ -9,7 +9,7 @@ use master_core::ids::{AgentId, FrameworkId, OfferId};
 use tokio::time::Instant;
 
 use super::soft_state::OfferSoftState;
-use crate::http::sums::Sums;
+use crate::http::shared::sums::Sums;
 use crate::leadership::handlers::View;
 
 /// The connection of a framework.

@@ -1,6 +1,6 @@
 //! The identities that this cluster has issued, as authentication and authorization need them.
 //!
-//! `http/identities/` has the calls that change them, and `docs/internals/enrollment.md` the design.
+//! `http/operator/identities/` has the calls that change them, and `docs/internals/enrollment.md` the design.
 
 pub(crate) mod mistakes;
 mod permissions;

@@ -11,7 +11,7 @@ use tokio::sync::{Notify, mpsc};
 use uuid::Uuid;
 
 use self::held_back::HeldBack;
-use crate::http::stream_end;
+use crate::http::shared::stream_end;
 
 /// Events a slow framework may lag behind before its stream is closed; it resubscribes and reconciles. Updates of tasks do not
 /// count: of those only `MasterConfig::updates_ahead` are sent ahead.
