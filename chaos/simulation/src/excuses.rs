@@ -117,6 +117,9 @@ excuses! {
     _AGENT_LOST = "agent-lost",
         "A task may be reported as unreachable if a fault has cut its agent off from the leader",
         OF_TASKS, "the tasks of that agent", "until it has reregistered";
+    _LATE_LAUNCH = "late-launch",
+        "If it starts after all, the leader kills it.",
+        OF_TASKS, "a task that starts after it was reported as unreachable or lost", "until it is killed";
     _AGENT_ENDED = "agent-ended",
         "A task and its pending updates end with their agent",
         OF_TASKS, "the tasks of that agent", "from its end";

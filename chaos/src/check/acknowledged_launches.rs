@@ -398,6 +398,19 @@ mod tests {
     }
 
     #[test]
+    fn a_launch_that_crosses_the_report_of_its_returning_agent_is_gone_only_if_it_is_killed() {
+        let mut story = launched();
+        story.saw("a", Story::registered());
+        story.saw("harness", Note::AgentAway { host: "a".into() }.to_sight());
+        story.event(2, "TASK_UPDATED", "f/t", "TASK_UNREACHABLE");
+        story.saw("a", Story::started());
+        story.event(3, "TASK_UPDATED", "f/t", "TASK_GONE");
+        assert_eq!(violated(&story.judge(&RULE)).len(), 1);
+        story.report("a", "t", "TASK_KILLED", "u");
+        assert_eq!(lose(story, "TASK_GONE"), Some(vec!["agent-lost", "late-launch"]));
+    }
+
+    #[test]
     fn a_refused_launch_that_happens_is_found() {
         let mut story = Story::default();
         let launch = story.launch("t", "o1");

@@ -4,6 +4,8 @@
 pub(super) const ROLLBACK: &str = "rollback";
 /// A fault may have cut the task's agent off from the leader.
 pub(super) const AGENT_LOST: &str = "agent-lost";
+/// The task started while its agent was unreachable, and has ended since.
+pub(super) const LATE_LAUNCH: &str = "late-launch";
 /// The task's agent has ended, or an operator has removed it.
 pub(super) const AGENT_ENDED: &str = "agent-ended";
 /// The task's framework was removed.
@@ -21,6 +23,7 @@ pub(super) const UNSUPPORTED_CONDITIONS: &str = "unsupported-conditions";
 pub const EXCUSES: &[&str] = &[
     ROLLBACK,
     AGENT_LOST,
+    LATE_LAUNCH,
     AGENT_ENDED,
     FRAMEWORK_REMOVED,
     NOT_RECONNECTED,

@@ -6,14 +6,15 @@
 //! | --- | --- |
 //! | the framework was removed, the agent has ended, or an operator has removed it | any loss from then on |
 //! | a fault, or an outage of the agent, since shortly before the launch or the agent's last registration | `TASK_UNREACHABLE`; any loss of a task that is not known to have started, or whose framework does not checkpoint |
+//! | such a task starts after it was reported as unreachable or lost | any loss, if the task ends: its agent's report may be older than its start |
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
-use super::excuses::{AGENT_ENDED, AGENT_LOST, FRAMEWORK_REMOVED};
+use super::excuses::{AGENT_ENDED, AGENT_LOST, FRAMEWORK_REMOVED, LATE_LAUNCH};
 use super::facts::Facts;
 use super::starvation::Starvation;
-use super::tasks::{Class, TaskKey, agents_that_write, class, ended_frameworks, outages, reports};
+use super::tasks::{Class, TaskKey, agents_that_write, class, ended_frameworks, outages, reports, statements};
 use crate::conditions::Conditions;
 use crate::fault::{AnyFault, FaultKind};
 use crate::history::note::Note;
@@ -38,6 +39,8 @@ pub(super) struct Losses<'a> {
     /// The agent of each task, and when its launch was called.
     launches: BTreeMap<TaskKey<'a>, (&'a str, Micros)>,
     started: BTreeMap<TaskKey<'a>, Micros>,
+    /// Those that started after the masters had lost sight of them.
+    late: BTreeSet<TaskKey<'a>>,
     /// When the agent first reported that the task has ended, and that it does not have it.
     ended: BTreeMap<TaskKey<'a>, Micros>,
     denied: BTreeMap<TaskKey<'a>, Micros>,
@@ -80,6 +83,9 @@ impl<'a> Losses<'a> {
                 started.entry((framework.as_str(), task.as_str())).or_insert(seen.at);
             }
         }
+        let late = statements(facts)
+            .filter(|it| class(it.state) == Some(Class::Gone) && started.get(&it.task) >= Some(&it.time.end));
+        let late = late.map(|it| it.task).collect();
         let (mut ended, mut denied) = (BTreeMap::new(), BTreeMap::new());
         for report in reports(facts) {
             match class(report.state) {
@@ -98,6 +104,7 @@ impl<'a> Losses<'a> {
         Losses {
             launches,
             started,
+            late,
             ended,
             denied,
             frameworks: ended_frameworks(facts),
@@ -138,6 +145,7 @@ impl<'a> Losses<'a> {
         let is_suspicion = state == "TASK_UNREACHABLE" || self.no_checkpoint.contains(task.0);
         // A suspicion ends when the agent registers. A task that never started stays lost.
         let since = match (was(&self.started), self.agents.get(agent)) {
+            (true, _) if !is_suspicion && self.was_killed_after_late_start(task) => return Loss::Excused(LATE_LAUNCH),
             (true, _) if !is_suspicion => return Loss::Unexplained,
             (true, Some(agent)) if state == "TASK_UNREACHABLE" && !was(&self.ended) => {
                 let registered = agent.registrations.iter().rfind(|at| **at < time.start);
@@ -149,6 +157,10 @@ impl<'a> Losses<'a> {
             true => Loss::Excused(AGENT_LOST),
             false => Loss::Unexplained,
         }
+    }
+
+    fn was_killed_after_late_start(&self, task: TaskKey<'_>) -> bool {
+        self.late.contains(&task) && (self.ended.contains_key(&task) || self.removal(task, Micros::MAX).is_some())
     }
 
     fn was_disturbed(&self, agent: &str, time: Range<Micros>) -> bool {
