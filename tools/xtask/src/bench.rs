@@ -258,7 +258,7 @@ const BENCHES: &[Bench] = &[
     },
 ];
 
-/// Runs the benchmark named by the first argument with the rest as its arguments, or all of them. `--against PROGRAM` and
+/// Runs the benchmark named by the first argument with the rest as its arguments, or all of them. `--against PROGRAM` or
 /// `--publish` may precede the name.
 pub(crate) fn bench(arguments: &[String]) -> Result<bool> {
     let mut words = Vec::from_iter(
@@ -282,20 +282,16 @@ pub(crate) fn bench(arguments: &[String]) -> Result<bool> {
                 .split_first()
                 .context("--against needs the binary of another release")?;
             ensure!(!quick, "--against has no quick form; name one benchmark instead");
-            ensure!(
-                !publishes || name.is_empty(),
-                "only the whole comparison can be published"
-            );
+            ensure!(!publishes, "the manual has no comparison with other releases");
             let program = Path::new(program)
                 .canonicalize()
                 .with_context(|| format!("cannot find {program}"))?;
             let table = against::compare(&program, &name.join(" "), run_line)?.markdown();
-            let output = format!("\nheadline figures\n\n{table}");
-            println!("{output}");
-            Ok(!publishes || publish::publish(|line| line.starts_with("--against"), |_| Ok(Tables::of(&output)))?)
+            println!("\nheadline figures\n\n{table}");
+            Ok(true)
         }
         _ if publishes => {
-            let is_chosen = |line: &str| line.starts_with(&words.join(" ")) && !line.starts_with("--against");
+            let is_chosen = |line: &str| line.starts_with(&words.join(" "));
             publish::publish(is_chosen, |line| run_line(line, None))
         }
         [name, further @ ..] => Ok(run_all(std::slice::from_ref(find(name)?), quick, further)),

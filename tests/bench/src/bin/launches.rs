@@ -225,15 +225,17 @@ fn print(arguments: &Arguments, cluster: &Cluster, measured: &Measured) {
         masters::memory(cluster),
         machine::load_average(),
     );
-    let mut goals = Table::new(&["goal", "figure", "verdict"]);
+    let mut goals = Table::new(&["goal", "figure", "limit", "verdict"]);
     goals.row([
-        "tasks launched, reported and acknowledged ≥ 10,000/s".to_owned(),
+        "tasks launched, reported and acknowledged".to_owned(),
         format!("{mean_acknowledged:.0}/s over {} s", arguments.seconds),
+        format!("at least {GOAL}/s"),
         verdict(GOAL, mean_acknowledged).to_owned(),
     ]);
     goals.row([
-        "no update is sent twice",
+        "updates that were sent twice",
         &repeated.to_string(),
+        "0",
         verdict(*repeated as f64, 0.0),
     ]);
     goals.print("goals");

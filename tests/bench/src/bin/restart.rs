@@ -65,7 +65,7 @@ fn main() -> Result<()> {
     drop(builder);
     drop(runtime);
 
-    let mut goals = Table::new(&["goal", "figure", "verdict"]);
+    let mut goals = Table::new(&["goal", "figure", "limit", "verdict"]);
     let mut restarts = Table::new(&[
         "what",
         "directory",
@@ -97,8 +97,9 @@ fn main() -> Result<()> {
             count => format!("a follower of {count}, from its start until it has caught up"),
         };
         goals.row([
-            format!("restart ≤ 2 s: {what} (slowest)"),
+            format!("restart: {what} (slowest)"),
             format!("{} ms", show(slowest)),
+            format!("{RESTART_GOAL:?}"),
             verdict(slowest, RESTART_GOAL.as_secs_f64() * 1000.0).to_owned(),
         ]);
         let leader = masters::settle(&mut cluster)?;
@@ -178,8 +179,9 @@ fn among_others(arguments: &Arguments, cluster: &mut Cluster, table: &mut Table,
         0,
     )?);
     goals.row([
-        format!("restart ≤ 2 s: {count} masters at once, until one leads"),
+        format!("restart: {count} masters at once, until one leads"),
         format!("{} ms", show(millis(leads))),
+        format!("{RESTART_GOAL:?}"),
         verdict(millis(leads), millis(RESTART_GOAL)).to_owned(),
     ]);
     let mut slowest: f64 = 0.0;
@@ -229,12 +231,13 @@ fn repair(cluster: &mut Cluster, goals: &mut Table) -> Result<()> {
     }
     let took = millis(begin.elapsed());
     goals.row([
-        "repair ≤ 30 s: a follower with an empty directory".to_owned(),
+        "repair: a follower with an empty directory".to_owned(),
         format!(
             "{} ms; the slowest of {writes} writes took {} ms",
             show(took),
             show(millis(slowest))
         ),
+        format!("{REPAIR_GOAL:?}"),
         verdict(took, millis(REPAIR_GOAL)).to_owned(),
     ]);
     Ok(())

@@ -55,7 +55,7 @@ fn fill(page: &str, command: &str, tables: &Tables) -> Result<String> {
                 .with_context(|| format!("'{line}' has no '{END}'"))?;
             filled += &format!(
                 "`cargo xtask bench {command}`\n\n{}{END}\n",
-                tables.find(title)?.markdown()
+                tables.find(title)?.figures().markdown()
             );
         }
     }
@@ -70,6 +70,15 @@ mod tests {
     fn a_command_runs_once_even_if_its_tables_are_apart() {
         let page = "<!-- bench: store | writes -->\n<!-- bench: idle | idle -->\n<!-- bench: store | kill -->\n";
         assert_eq!(Vec::from_iter(commands(page)), ["store", "idle"]);
+    }
+
+    #[test]
+    fn goals_and_verdicts_are_not_published() -> Result<()> {
+        let tables = Tables::of("goals\n| goal | figure | limit | verdict |\n| join | 25 | 60 | met |\n");
+        let page = fill("<!-- bench: joins | goals -->\n<!-- end -->\n", "joins", &tables)?;
+        let table = "| measurement | figure |\n| ----------- | ------ |\n| join        | 25     |\n";
+        assert!(page.contains(table), "{page}");
+        Ok(())
     }
 
     #[test]

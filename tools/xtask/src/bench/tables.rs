@@ -22,6 +22,23 @@ impl Table {
         row.get(at).map(String::as_str)
     }
 
+    /// Without the columns for goals and verdicts, which the manual does not show.
+    pub(super) fn figures(&self) -> Table {
+        let is_figure = |at: usize| at == 0 || !["goal", "limit", "verdict"].contains(&self.rows[0][at].as_str());
+        let figures = |row: &Vec<String>| {
+            let cells = row.iter().enumerate().filter(|(at, _)| is_figure(*at));
+            Vec::from_iter(cells.map(|(_, cell)| cell.clone()))
+        };
+        let mut rows = Vec::from_iter(self.rows.iter().map(figures));
+        if rows[0][0] == "goal" {
+            "measurement".clone_into(&mut rows[0][0]);
+        }
+        Table {
+            title: self.title.clone(),
+            rows,
+        }
+    }
+
     /// With aligned columns.
     pub(super) fn markdown(&self) -> String {
         let width = |column: usize| {
@@ -93,6 +110,7 @@ impl Tables {
         })
     }
 
+    #[cfg(test)]
     pub(super) fn of(output: &str) -> Tables {
         let mut tables = Tables::default();
         output.lines().for_each(|line| tables.see(line));
