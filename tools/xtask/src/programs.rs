@@ -204,7 +204,7 @@ pub(crate) fn check_shared_build() -> Result<()> {
     let recompiled = &built - &crates(&["test", "--no-run", "--workspace"])?;
     ensure!(
         recompiled.is_empty(),
-        "the tests compile these crates again; see tools/features, and the end of the dependencies in cli/Cargo.toml:\n{}",
+        "the tests compile these crates again; see tools/features:\n{}",
         Vec::from_iter(recompiled).join("\n")
     );
     Ok(())
