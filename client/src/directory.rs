@@ -4,13 +4,13 @@
 
 use std::sync::{Arc, OnceLock};
 
-use detection::{Detector, LeaderNode, ZkUrl};
 use libprocess::Upid;
 use prost::Message;
 use proto::v1::MasterInfo;
 use seams::Seams;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
+use zookeeper_protocol::{Detector, LeaderNode, ZkUrl};
 
 /// Follows a directory from the first question on, until it is dropped.
 #[derive(Debug)]

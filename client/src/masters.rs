@@ -8,8 +8,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use credentials::Credential;
-use detection::{InvalidUrl, ZkUrl};
 use seams::{Network, Peek, PeekAndUpdate, Seams};
+use zookeeper_protocol::{InvalidUrl, ZkUrl};
 
 use crate::cluster::Cluster;
 use crate::membership::Membership;

@@ -51,7 +51,7 @@ pub(crate) fn line(fields: &impl Serialize) -> Vec<u8> {
     let time = format!("{:.6}", jiff::Timestamp::now());
     let json = serde_json::to_string(&Line { time, fields }).expect("fields are an object whose keys are strings");
     // JSON itself allows C1 controls and bidirectional overrides, and people read this file in a terminal.
-    (pages::text::escaped(&json) + "\n").into_bytes()
+    (printable::escaped(&json) + "\n").into_bytes()
 }
 
 fn shorten(text: &mut String) {

@@ -2,8 +2,8 @@
 
 use bytes::{Bytes, BytesMut};
 
+use crate::ZnodePath;
 use crate::codec::{ConnectReply, EventKind, FRAME_BYTES_MAX, Operation, Reply, Request, error_code, take_frame, xid};
-use crate::path::ZnodePath;
 use crate::store::offline::Session;
 use crate::tree::{Announcement, Tree};
 

@@ -15,7 +15,7 @@ use std::fmt;
 use bytes::Bytes;
 use zookeeper_tree::Announce;
 
-use crate::path::ZnodePath;
+use crate::ZnodePath;
 
 /// Numbers of one term: one for each node id, of which a cluster has few at a time.
 const NUMBERS_PER_TERM: u64 = 100;

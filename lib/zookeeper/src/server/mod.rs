@@ -4,6 +4,8 @@
 //! master. They all wake at a change of the leader: whoever runs a [`Server`] beside other work gives it threads of its own.
 
 #[cfg(test)]
+mod detector_tests;
+#[cfg(test)]
 mod tests;
 
 use std::io;

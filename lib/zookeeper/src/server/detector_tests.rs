@@ -2,11 +2,14 @@
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
+use std::time::Duration;
 
+use seams::Seams;
 use tokio::sync::watch;
+use tokio::time::timeout;
 
-use super::*;
-use crate::server::{Limits, Server, Serving};
+use super::{Limits, Server, Serving};
+use crate::Detector;
 use crate::tree::tree;
 
 async fn server(serving: &watch::Sender<Serving>) -> Server {
@@ -25,19 +28,6 @@ fn leader(term: u64) -> Serving {
         tree: Some(Arc::new(tree(term, 1))),
         leads: false,
     }
-}
-
-#[test]
-fn the_smallest_number_leads_whatever_stands_beside_it() {
-    let names = [
-        "log_replicas",
-        "json.info_0000000012",
-        "info_0000000009",
-        "json.info_0000000011",
-    ];
-    let names = names.map(str::to_owned);
-    assert_eq!(leading(&names), Some((9, "info_0000000009")));
-    assert_eq!(leading(&names[..1]), None);
 }
 
 #[tokio::test]
@@ -59,7 +49,7 @@ async fn each_leader_is_told_once_also_when_the_server_of_the_last_one_has_gone(
     assert_eq!(detector.next().await.sequence, 201);
 
     // The server it is connected to ends; the other one knows the next leader a little later.
-    let (gone, gone_server, left) = if detector.turn.is_multiple_of(2) {
+    let (gone, gone_server, left) = if first_server.statistics().gauges().contains(&("sessions", 1)) {
         (first, first_server, second)
     } else {
         (second, second_server, first)

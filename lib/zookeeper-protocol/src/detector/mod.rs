@@ -4,8 +4,6 @@
 //! mean is for its caller to say.
 
 mod connection;
-#[cfg(test)]
-mod tests;
 
 use std::time::Duration;
 
@@ -170,4 +168,22 @@ fn leading(names: &[String]) -> Option<(i32, &str)> {
         Some((digits.parse().ok()?, name.as_str()))
     });
     numbered.min()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_smallest_number_leads_whatever_stands_beside_it() {
+        let names = [
+            "log_replicas",
+            "json.info_0000000012",
+            "info_0000000009",
+            "json.info_0000000011",
+        ];
+        let names = names.map(str::to_owned);
+        assert_eq!(leading(&names), Some((9, "info_0000000009")));
+        assert_eq!(leading(&names[..1]), None);
+    }
 }
