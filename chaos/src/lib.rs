@@ -16,6 +16,7 @@ pub mod launcher;
 pub mod lifecycle;
 pub mod partial;
 pub mod probe;
+pub mod random;
 pub mod report;
 pub mod run;
 pub mod workload;

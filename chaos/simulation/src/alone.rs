@@ -10,7 +10,7 @@ use rand::SeedableRng;
 use rand::rngs::StdRng;
 
 use crate::oracle::Violation;
-use crate::random::Random;
+use crate::random;
 use crate::run::{Report, Request, run};
 
 /// Stack of the thread of a run: nested futures of whole masters in a build with assertions.
@@ -18,7 +18,7 @@ const STACK_BYTES: usize = 16 << 20;
 
 /// Random numbers that the C library is asked for (hash seeds, thread generators) follow from the seed too.
 fn seed_everything(seed: u64) {
-    let rng = StdRng::seed_from_u64(Random::of(seed, "getrandom").next());
+    let rng = StdRng::seed_from_u64(random::stream(seed, "getrandom").next_u64());
     match mad_turmoil::rand::try_rng() {
         None => mad_turmoil::rand::set_rng(rng),
         Some(mut present) => *present = rng,

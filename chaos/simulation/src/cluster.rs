@@ -21,7 +21,7 @@ use crate::faults::Image;
 use crate::imported;
 use crate::network::{HostId, Net, WallClock, address_of, seams};
 use crate::plan::{Plan, RealAgents};
-use crate::random::Random;
+use crate::random;
 
 /// HTTP APIs and libprocess messages.
 pub(crate) const HTTP_PORT: u16 = 5050;
@@ -253,7 +253,7 @@ pub(crate) fn machines(plan: &Plan, net: &Net) -> Result<Vec<Machine>> {
         false => format!("{}:{RAFT_PORT}", address_of(host)),
     };
     let machine = |host: HostId| {
-        let store = MemoryStore::with_seed(Random::of(plan.seed, &format!("disk/{host}")).next());
+        let store = MemoryStore::with_seed(random::stream(plan.seed, &format!("disk/{host}")).next_u64());
         store.set_latency(Duration::ZERO..=Duration::from_micros(plan.sync_max));
         let (mut config, clock) = (shared.clone(), Arc::default());
         (config.node_id, config.ip, config.memory_store) = (host as u64 + 1, address_of(host), Some(store.clone()));
@@ -273,7 +273,7 @@ pub(crate) fn machines(plan: &Plan, net: &Net) -> Result<Vec<Machine>> {
         }
         Machine {
             raft_address: raft_address(host),
-            seams: seams(net, host, &clock, Random::of(plan.seed, &format!("host/{host}"))),
+            seams: seams(net, host, &clock, random::stream(plan.seed, &format!("host/{host}"))),
             store,
             clock,
             config,

@@ -26,7 +26,7 @@ use self::restore::Restore;
 use crate::mechanisms::Mechanism;
 use crate::network::HostId;
 use crate::plan::{Fault, Plan, Span};
-use crate::random::Random;
+use crate::random::{self, Random};
 use crate::run::Run;
 use crate::time::{MILLISECOND, SECOND, now_micros};
 
@@ -217,7 +217,7 @@ impl Run {
         if let Some((fault, victim)) =
             pending.find(|(fault, _)| fault.trigger == Some(mechanism) && fault.at <= elapsed)
         {
-            let mut random = Random::of(fault.entropy, "trigger");
+            let mut random = random::stream(fault.entropy, "trigger");
             let delay_max = *random.one_of(&[0, 0, 30, 200]);
             (fault.trigger, fault.at) = (None, elapsed + random.between(0, delay_max));
             *victim = random.percent(70).then_some(host);
@@ -264,7 +264,7 @@ impl Run {
 
     /// Returns whether it applied.
     fn inject(&mut self, fault: &Fault, victim: Option<HostId>) -> Result<bool> {
-        let (mut random, now) = (Random::of(fault.entropy, "inject"), now_micros());
+        let (mut random, now) = (random::stream(fault.entropy, "inject"), now_micros());
         let victim = victim
             .filter(|host| self.machines[*host].is_member)
             .unwrap_or(self.victim(&mut random));

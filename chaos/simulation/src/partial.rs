@@ -9,7 +9,7 @@ use tokio::sync::{mpsc, oneshot};
 use crate::cluster::master_list;
 use crate::network::HostId;
 use crate::plan::Topology;
-use crate::random::Random;
+use crate::random::{self, Random};
 use crate::run::Run;
 
 /// The faults of a trial, with their weights.
@@ -28,7 +28,7 @@ const TRIAL: u64 = u64::MAX;
 
 /// The trial of a seed, if it has one. Its checks assume at least three masters, all of which vote.
 pub(crate) fn trial(seed: u64, topology: &Topology, agents: usize) -> Option<Settings> {
-    let mut random = Random::of(seed, "partial");
+    let mut random = random::stream(seed, "partial");
     let weighted = Vec::from_iter(KINDS.iter().flat_map(|(kind, weight)| vec![*kind; *weight]));
     let count = if random.percent(10) { 2 } else { 1 };
     let kinds = (0..count).map(|_| *random.one_of(&weighted)).collect();
@@ -66,7 +66,7 @@ impl Site for SimulatedSite {
 impl Run {
     pub(crate) fn draw_partial(&self, kind: Kind, random: &mut Random) -> Fault {
         let masters = self.members().last().map_or(0, |last| last + 1).max(2);
-        let settings = Settings::new(random.next(), masters, self.hosts.agents.len().max(1), Vec::new());
+        let settings = Settings::new(random.next_u64(), masters, self.hosts.agents.len().max(1), Vec::new());
         Fault::overlapping(kind, self.leader().unwrap_or(0), &settings)
     }
 

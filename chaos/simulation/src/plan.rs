@@ -16,14 +16,14 @@ pub(crate) use self::faults::{Fault, Span, Tempo, kinds_or_all};
 pub(crate) use self::topology::{Hosts, Topology};
 use crate::cluster::millis;
 use crate::network::HostId;
-use crate::random::Random;
+use crate::random;
 
 /// How many times faster than in a real cluster hollow agents and clients retry.
 pub(crate) const PACE: u32 = 5;
 /// Seeds of a hundred with hollow agents and workloads, without and beside real agents.
-const WORKLOADS_PERCENT: (u64, u64) = (70, 15);
+const WORKLOADS_PERCENT: (usize, usize) = (70, 15);
 /// What uses the cluster beside tasks, with how many seeds of a hundred have it.
-const COMPANIONS: [(Workload, u64); 6] = [
+const COMPANIONS: [(Workload, usize); 6] = [
     (Workload::Frameworks, 45),
     (Workload::Events, 45),
     (Workload::Registers, 45),
@@ -32,14 +32,14 @@ const COMPANIONS: [(Workload, u64); 6] = [
     (Workload::Upkeep, 25),
 ];
 /// Seeds of a hundred whose masters have the ZooKeeper store, and how many of those run each of its workloads.
-const STORE_PERCENT: u64 = 30;
-const ZK_WORKLOAD_PERCENT: u64 = 60;
+const STORE_PERCENT: usize = 30;
+const ZK_WORKLOAD_PERCENT: usize = 60;
 /// Seeds of a hundred whose cluster takes over the state of another one, and whose tasks die when their agent is away.
-const IMPORTS_PERCENT: u64 = 10;
-const WITHOUT_CHECKPOINT_PERCENT: u64 = 10;
+const IMPORTS_PERCENT: usize = 10;
+const WITHOUT_CHECKPOINT_PERCENT: usize = 10;
 
 /// Seeds of a hundred that have explicit Raft timers, and which ones.
-const EXPLICIT_TIMERS_PERCENT: u64 = 10;
+const EXPLICIT_TIMERS_PERCENT: usize = 10;
 const EXPLICIT_TIMERS: [[u64; 3]; 3] = [[30, 100, 200], [50, 150, 300], [100, 300, 600]];
 /// Load of a seed that is not brief.
 const LONG_LOAD: f64 = 0.1;
@@ -94,7 +94,7 @@ pub(crate) struct Plan {
 impl Plan {
     /// The plan of a seed. `masters` overrides the voters that it draws; faults are drawn from `kinds`.
     pub(crate) fn of(seed: u64, masters: Option<usize>, kinds: &[AnyFault]) -> Plan {
-        let mut random = Random::of(seed, "plan");
+        let mut random = random::stream(seed, "plan");
         let mut topology = Topology::draw(seed, masters);
         let (real_agents, count) = match random.between(1, 100) {
             1..=25 => (
@@ -207,7 +207,7 @@ impl Plan {
 }
 
 fn operations(seed: u64, has_relays: bool) -> Settings {
-    let mut random = Random::of(seed, "lifecycle");
+    let mut random = random::stream(seed, "lifecycle");
     let mut settings = Settings::new(seed);
     settings.frameworks = *random.one_of(&[1, 2, 2, 3]);
     settings.has_relays = has_relays;
@@ -231,7 +231,7 @@ fn operations(seed: u64, has_relays: bool) -> Settings {
 }
 
 fn zk_workloads(seed: u64) -> Vec<ZkWorkload> {
-    let mut random = Random::of(seed, "zookeeper");
+    let mut random = random::stream(seed, "zookeeper");
     let has_store = random.percent(STORE_PERCENT);
     let all = ZkWorkload::ALL.iter().copied();
     all.filter(|_| has_store && random.percent(ZK_WORKLOAD_PERCENT))

@@ -28,7 +28,7 @@ use crate::mechanisms::Meetings;
 use crate::network::{HostId, Net, address_of, seams};
 use crate::oracle::{Oracle, Violation};
 use crate::plan::{Fault, Hosts, PACE, Plan};
-use crate::random::Random;
+use crate::random;
 use crate::scheduler::Scheduler;
 use crate::time::{MILLISECOND, now_micros};
 use crate::trace::Trace;
@@ -129,7 +129,7 @@ pub(crate) struct Run {
 impl Run {
     fn new(plan: Plan, oracle: Oracle, recorder: Recorder, trace: Trace) -> Result<Run> {
         let (hosts, counters) = (plan.hosts(), Counters::default());
-        let random = |purpose: &str| Random::of(plan.seed, purpose);
+        let random = |purpose: &str| random::stream(plan.seed, purpose);
         let net = Net::new(
             hosts.names(),
             plan.latency_max,
@@ -183,7 +183,12 @@ impl Run {
     }
 
     pub(crate) fn seams(&self, host: HostId, purpose: &str) -> Seams {
-        seams(&self.net, host, &Arc::default(), Random::of(self.plan.seed, purpose))
+        seams(
+            &self.net,
+            host,
+            &Arc::default(),
+            random::stream(self.plan.seed, purpose),
+        )
     }
 
     /// Runs a job on the host that has no faults.

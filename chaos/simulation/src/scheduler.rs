@@ -99,7 +99,7 @@ impl Scheduler {
             .enable_time()
             .start_paused(true)
             .on_thread_unpark(end_turn_if_time_has_passed);
-        let _seed = self.random.next().to_le_bytes();
+        let _seed = self.random.next_u64().to_le_bytes();
         #[cfg(tokio_unstable)]
         builder
             .rng_seed(tokio::runtime::RngSeed::from_bytes(&_seed))
@@ -173,7 +173,7 @@ mod tests {
 
     #[test]
     fn timers_fire_on_time_except_while_their_process_is_paused_or_dead() {
-        let random = Random::of(1, "test");
+        let random = crate::random::stream(1, "test");
         let net = Net::new(
             vec!["host".into()],
             MILLISECOND,

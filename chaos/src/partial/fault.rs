@@ -5,7 +5,7 @@ use std::str::FromStr;
 use std::time::Duration;
 
 use super::Settings;
-use crate::workload::draw::Draw;
+use crate::random::Random;
 
 const HTTP_PORT: u16 = 5050;
 const AGENT_PORT: u16 = 5051;
@@ -135,14 +135,14 @@ pub struct Fault {
     pub(super) has_failover: bool,
 }
 
-fn pick<T: Copy>(draw: &mut Draw, from: &[T]) -> T {
+fn pick<T: Copy>(draw: &mut Random, from: &[T]) -> T {
     from[draw.below(from.len())]
 }
 
 impl Fault {
     /// One that may overlap with other faults, and so has no bound. `settings.seed` decides its victims.
     pub fn overlapping(kind: Kind, leader: usize, settings: &Settings) -> Fault {
-        let draw = &mut Draw::new(settings.seed, "overlapping");
+        let draw = &mut Random::named(settings.seed, "overlapping");
         let mut fault = Fault {
             has_failover: false,
             ..Fault::draw(kind, leader, settings, draw)
@@ -162,7 +162,7 @@ impl Fault {
         fault
     }
 
-    pub(super) fn draw(kind: Kind, leader: usize, settings: &Settings, draw: &mut Draw) -> Fault {
+    pub(super) fn draw(kind: Kind, leader: usize, settings: &Settings, draw: &mut Random) -> Fault {
         use {Group as G, Kind as K};
         let follower = G::Follower((leader + 1 + draw.below(settings.masters - 1)) % settings.masters);
         let (leader, agent) = (G::Leader(leader), G::Agent(draw.below(settings.agents)));

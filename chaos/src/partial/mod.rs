@@ -16,7 +16,7 @@ use tokio::time::{Instant, sleep};
 
 pub use self::fault::{Fault, Kind, Node, SMALL_PACKET_BYTES};
 use self::framework::Framework;
-use crate::workload::draw::Draw;
+use crate::random::Random;
 
 const LAUNCHES_RESUME: &str = "partial-launches-resume";
 const STATUS_TELLS: &str = "partial-status-tells";
@@ -126,7 +126,7 @@ pub fn run<'a>(
             framework: &framework,
             masters: masters.clone(),
             seams: seams.clone(),
-            draw: Draw::new(settings.seed, "partial"),
+            draw: Random::named(settings.seed, "partial"),
             report: Report::default(),
         };
         tokio::select! {
@@ -144,7 +144,7 @@ struct Trial<'a> {
     framework: &'a Framework,
     masters: MasterList,
     seams: Seams,
-    draw: Draw,
+    draw: Random,
     report: Report,
 }
 

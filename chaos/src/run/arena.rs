@@ -14,7 +14,6 @@ use tokio::time::{Instant, sleep, timeout};
 use super::cluster::Cluster;
 use super::cluster::master::Master;
 use super::config::Config;
-use super::dice::Dice;
 use super::disks::Disk;
 use super::network::wires::Wires;
 use super::network::{Host, Switchboard};
@@ -22,6 +21,7 @@ use super::partial::Hosts;
 use super::plan::Plan;
 use crate::history::Recorder;
 use crate::hollow::Admission;
+use crate::random::Random;
 use crate::workload::FrameworkKills;
 
 /// Limit of one look at one master, which is on this machine.
@@ -212,18 +212,18 @@ impl Arena {
     }
 
     /// A running member to kill: two times of three the leader, if there is one.
-    pub(crate) async fn pick_victim(&self, dice: &mut Dice) -> Option<(&Master, bool)> {
+    pub(crate) async fn pick_victim(&self, dice: &mut Random) -> Option<(&Master, bool)> {
         let aims_at_leader = self.victims.fetch_add(1, Ordering::Relaxed) % 3 != 2;
         self.pick(aims_at_leader, dice).await
     }
 
     /// A running member: half of the times the leader, if there is one. The flag says whether it leads.
-    pub(crate) async fn pick_master(&self, dice: &mut Dice) -> Option<(&Master, bool)> {
+    pub(crate) async fn pick_master(&self, dice: &mut Random) -> Option<(&Master, bool)> {
         let aims_at_leader = dice.coin();
         self.pick(aims_at_leader, dice).await
     }
 
-    async fn pick(&self, aims_at_leader: bool, dice: &mut Dice) -> Option<(&Master, bool)> {
+    async fn pick(&self, aims_at_leader: bool, dice: &mut Random) -> Option<(&Master, bool)> {
         let leader = self.leader().await;
         if let (true, Some(leader)) = (aims_at_leader, leader) {
             return Some((leader, true));
@@ -235,7 +235,7 @@ impl Arena {
                 running.push(master.place);
             }
         }
-        let place = dice.pick(&running)?;
+        let place = dice.pick(&running).cloned()?;
         self.cluster.masters.get(place).map(|master| (master, false))
     }
 

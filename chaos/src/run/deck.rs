@@ -6,9 +6,9 @@
 
 use std::collections::VecDeque;
 
-use super::dice::Dice;
 use super::faults;
 use crate::fault::AnyFault;
+use crate::random::Random;
 
 /// Turns in which every remaining fault was impossible, after which the deck is replaced.
 const STALLS_MAX: u32 = 4;
@@ -25,7 +25,7 @@ pub(super) struct Deck {
 
 impl Deck {
     /// Starts a turn, with a new deck of `kinds` if necessary. Returns how often the turn may draw.
-    pub(super) fn start_turn(&mut self, kinds: &[AnyFault], dice: &mut Dice) -> usize {
+    pub(super) fn start_turn(&mut self, kinds: &[AnyFault], dice: &mut Random) -> usize {
         let has_stalled = std::mem::take(&mut self.impossible) == self.remaining.len();
         self.stalls = if has_stalled { self.stalls + 1 } else { 0 };
         if self.remaining.is_empty() || self.stalls >= STALLS_MAX {
@@ -62,7 +62,7 @@ mod tests {
 
     /// How many snapshots begin if `put_back` is called for every removal of a member.
     fn snapshots(seed: u64, put_back: fn(&mut Deck, AnyFault)) -> usize {
-        let (mut deck, mut dice, mut begun) = (Deck::default(), Dice::new(seed), 0);
+        let (mut deck, mut dice, mut begun) = (Deck::default(), Random::new(seed), 0);
         for _ in 0..TURNS {
             for _ in 0..deck.start_turn(
                 &[

@@ -10,10 +10,10 @@ use tokio_util::sync::CancellationToken;
 use super::achievements::Achievements;
 use super::arena::Arena;
 use super::config::Config;
-use super::dice::Dice;
 use super::network::Host;
 use super::{endpoints, store};
 use crate::hollow::{Fleet, FleetConfig};
+use crate::random::Random;
 use crate::workload::{HarnessError, Options, Scribe, Summary, Workload, WorkloadKind, World, ZkOptions, agents};
 
 /// What each hollow agent offers.
@@ -78,13 +78,13 @@ impl Load {
         };
         let stop = CancellationToken::new();
         let (clients, ip) = endpoints::of(arena, Host::Clients)?;
-        let mut dice = Dice::new(config.seed);
+        let mut dice = Random::new(config.seed);
         let mut workloads = JoinSet::new();
         for kind in kinds {
             let world = World {
                 stop: stop.clone(),
                 framework_kills: framework_kills.clone(),
-                ..World::new(masters.clone(), clients.clone(), recorder.clone(), dice.next())
+                ..World::new(masters.clone(), clients.clone(), recorder.clone(), dice.next_u64())
             };
             let scribe = Scribe::new(recorder.clone());
             achievements.watch(*kind, scribe.clone());

@@ -19,7 +19,6 @@ mod arena;
 mod cluster;
 mod config;
 mod deck;
-mod dice;
 mod disks;
 mod endpoints;
 mod faults;
@@ -53,7 +52,6 @@ use tokio_util::sync::CancellationToken;
 
 use self::arena::Arena;
 pub use self::config::{Config, UsageError};
-use self::dice::Dice;
 pub use self::disks::serve_volume;
 use self::faults::FaultError;
 use self::load::Load;
@@ -76,6 +74,7 @@ use crate::history::{
     Coverage, FORMAT, History, Phase, PhaseBegun, Progress, Record, Recorder, Remark, RemarkKind, Run,
 };
 use crate::lifecycle::{FleetError, Report};
+use crate::random::Random;
 use crate::workload::{Workload, WorkloadKind, ZkWorkload};
 
 /// A cluster on one machine elects within a second; this bounds a start on a machine that is busy with other things.
@@ -319,7 +318,7 @@ async fn restore_and_check(
     stop: &watch::Receiver<bool>,
 ) -> Result<Report> {
     if fleet.allow_restores() {
-        let nemesis = Nemesis::new(Arc::clone(arena), kinds, Dice::new(!arena.config.seed));
+        let nemesis = Nemesis::new(Arc::clone(arena), kinds, Random::new(!arena.config.seed));
         let more = nemesis.run(arena.config.duration / RESTORES_SHARE, stop).await;
         tally.defects.extend(more.defects);
         tally.failures.extend(more.failures);
@@ -342,7 +341,7 @@ async fn hurt_and_heal<'a>(
 ) -> Result<(Tally, RwLockWriteGuard<'a, ()>)> {
     let faults = faults_end.clone().drop_guard();
     begin_phase(arena, Phase::Faults);
-    let nemesis = Nemesis::new(Arc::clone(arena), kinds, Dice::new(arena.config.seed));
+    let nemesis = Nemesis::new(Arc::clone(arena), kinds, Random::new(arena.config.seed));
     let mut tally = match &arena.plan.partial {
         None => nemesis.run(arena.config.duration, stop).await,
         Some(kinds) => tokio::select! {

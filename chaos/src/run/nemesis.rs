@@ -13,10 +13,10 @@ use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use super::arena::Arena;
 use super::deck::Deck;
-use super::dice::Dice;
 use super::faults::{self, Begun, FaultError, Lane};
 use crate::fault::{AnyFault, FaultKind};
 use crate::history::{FaultRecord, Record};
+use crate::random::Random;
 
 /// Limit of ending one fault; what needs longer does not end.
 const END_LIMIT: Duration = Duration::from_secs(300);
@@ -69,7 +69,7 @@ impl Tally {
 /// Faults that are being drawn.
 pub(crate) struct Nemesis {
     arena: Arc<Arena>,
-    dice: Dice,
+    dice: Random,
     deck: Deck,
     kinds: Vec<AnyFault>,
     tally: Arc<Mutex<Tally>>,
@@ -81,7 +81,7 @@ pub(crate) struct Nemesis {
 }
 
 impl Nemesis {
-    pub(crate) fn new(arena: Arc<Arena>, kinds: Vec<AnyFault>, dice: Dice) -> Self {
+    pub(crate) fn new(arena: Arc<Arena>, kinds: Vec<AnyFault>, dice: Random) -> Self {
         Nemesis {
             arena,
             dice,
@@ -109,7 +109,7 @@ impl Nemesis {
             if Instant::now() >= deadline {
                 break;
             }
-            let pause = self.dice.between(gap / 2, gap * 3 / 2);
+            let pause = self.dice.duration(gap / 2, gap * 3 / 2);
             let undisturbed = self.lasting_since.map_or(begin, |since| since + UNDISTURBED);
             let next = (Instant::now() + pause).max(undisturbed);
             tokio::select! {
@@ -205,7 +205,7 @@ impl Nemesis {
         if !kinds.is_empty()
             && self.is_free(Lane::Partial)
             && self.dice.coin()
-            && let Some(kind) = self.dice.pick(&kinds)
+            && let Some(kind) = self.dice.pick(&kinds).cloned()
             && let Ok(calm) = Arc::clone(&self.arena.calm).try_read_owned()
             && let Err(error) = self.begin(kind, Some(calm), hold_no_more).await
         {

@@ -11,10 +11,10 @@ use master_core::resources::Resources;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
-use super::draw::Draw;
 use super::scribe::Scribe;
 use super::{HarnessError, Options, Summary, Workload, World, check, join, mean_pause, quiet};
 use crate::hollow::{Admission, Fleet, FleetConfig};
+use crate::random::Random;
 
 /// What each agent has.
 const AGENT_RESOURCES: &str = "cpus:8;mem:8192;disk:10000";
@@ -83,7 +83,7 @@ pub(crate) async fn run_as(
     for number in 0..lanes {
         let lane = Lane {
             hosts: (number..options.clients).step_by(lanes).collect(),
-            draw: Draw::new(world.seed, &format!("{}/lane-{number}", options.name)),
+            draw: Random::named(world.seed, &format!("{}/lane-{number}", options.name)),
             mean: mean_pause(&options, lanes),
             world: world.clone(),
             fleet: Arc::clone(&fleet),
@@ -104,7 +104,7 @@ pub(crate) async fn run_as(
 /// Does something to its agents, one at a time.
 struct Lane {
     hosts: Vec<usize>,
-    draw: Draw,
+    draw: Random,
     mean: Duration,
     world: World,
     fleet: Arc<Fleet>,

@@ -16,10 +16,10 @@ use proto::v1::{FrameworkId, Task, TaskId};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, sleep_until};
 
-use super::draw::Draw;
 use super::scribe::Scribe;
 use super::{HarnessError, Options, Summary, Workload, World, check, join, mean_pause, quiet};
 use crate::history::Sight;
+use crate::random::Random;
 
 /// Events of one entry are far fewer.
 const NUMBERS: u64 = 1_000_000;
@@ -42,7 +42,7 @@ pub(super) async fn run(world: World, options: Options, scribe: Scribe) -> Resul
             Encoding::Json
         };
         let subscriber = Subscriber {
-            draw: Draw::new(world.seed, &name),
+            draw: Random::named(world.seed, &name),
             operator: Operator::new(&world.masters, encoding, world.seams.clone()),
             name,
             position: None,
@@ -60,7 +60,7 @@ pub(super) async fn run(world: World, options: Options, scribe: Scribe) -> Resul
 /// One subscriber, which outlives its subscriptions.
 struct Subscriber {
     name: String,
-    draw: Draw,
+    draw: Random,
     world: World,
     options: Options,
     scribe: Scribe,

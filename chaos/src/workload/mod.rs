@@ -11,7 +11,6 @@
 //! Must never judge what it sees, and never retry a call under the id of the first.
 
 pub(crate) mod agents;
-pub(crate) mod draw;
 mod events;
 mod frameworks;
 mod kind;

@@ -8,12 +8,12 @@ use proto::v1::master::response::GetTasks;
 use proto::v1::master::{Call, Response};
 use proto::v1::{AgentId, Resource};
 
-use super::draw::Draw;
 use super::scribe::{Open, Scribe, unknown};
 use crate::history::{Operation, Outcome};
+use crate::random::Random;
 
 /// Whom to ask: in half of all cases whoever leads (empty text), else any master.
-pub(super) fn draw_master(masters: &MasterList, draw: &mut Draw) -> String {
+pub(super) fn draw_master(masters: &MasterList, draw: &mut Random) -> String {
     if draw.percent(50) {
         return String::new();
     }

@@ -16,11 +16,11 @@ use proto::v1::{AgentId, MachineId, TimeInfo, Unavailability};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
-use super::draw::Draw;
 use super::reads::{ask, draw_master};
 use super::scribe::{Scribe, done, of_failed_write, unknown};
 use super::{HarnessError, Options, Summary, Workload, World, check, join, mean_pause};
 use crate::history::{Operation, Outcome};
+use crate::random::Random;
 
 /// Longest time of one call.
 const CALL_LIMIT: Duration = Duration::from_secs(10);
@@ -64,7 +64,7 @@ pub(super) async fn run(world: World, options: Options, scribe: Scribe) -> Resul
     check(workload, &options)?;
     let agents: Arc<Mutex<Vec<String>>> = Arc::default();
     let client = |name: String| Client {
-        draw: Draw::new(world.seed, &name),
+        draw: Random::named(world.seed, &name),
         operator: Operator::new(&world.masters, Encoding::Protobuf, world.seams.clone()).with_limit(CALL_LIMIT),
         name,
         world: world.clone(),
@@ -90,7 +90,7 @@ enum Away {
 
 struct Client {
     name: String,
-    draw: Draw,
+    draw: Random,
     world: World,
     options: Options,
     scribe: Scribe,

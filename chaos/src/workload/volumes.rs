@@ -22,12 +22,12 @@ use proto::v1::{
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
-use super::draw::Draw;
 use super::reads::{self, draw_master};
 use super::roles_on_agents::{Known, Register, is_for};
 use super::scribe::{Open, Scribe, done, unknown};
 use super::{HarnessError, Options, Summary, Workload, World, check, join, mean_pause, sights};
 use crate::history::{Operation, Outcome};
+use crate::random::Random;
 
 /// Longest time until the status of an operation is there.
 const STATUS_LIMIT: Duration = Duration::from_secs(20);
@@ -49,7 +49,7 @@ pub(super) async fn run(world: World, options: Options, scribe: Scribe) -> Resul
     for number in 0..options.clients {
         let name = format!("{}-{number}", options.name);
         let client = Client {
-            draw: Draw::new(world.seed, &name),
+            draw: Random::named(world.seed, &name),
             name,
             world: world.clone(),
             options: options.clone(),
@@ -179,7 +179,7 @@ fn shrink(volume: Resource, count: u32) -> OfferOperation {
 /// One framework after the other.
 struct Client {
     name: String,
-    draw: Draw,
+    draw: Random,
     world: World,
     options: Options,
     scribe: Scribe,
@@ -502,7 +502,7 @@ struct Reader {
 impl Reader {
     /// At whoever leads or at one certain master; in the end all of the newest.
     async fn run(self) -> Result<(), HarnessError> {
-        let mut draw = Draw::new(self.world.seed, &self.name);
+        let mut draw = Random::named(self.world.seed, &self.name);
         let mean = mean_pause(&self.options, 1).div_f64(READS);
         loop {
             tokio::select! {

@@ -15,7 +15,7 @@ use super::{DAMAGE_REPAIRED, LAST_COPY, WRITES_SERVED};
 use crate::cluster::{Machine, http_address, millis};
 use crate::network::HostId;
 use crate::plan::Plan;
-use crate::random::Random;
+use crate::random::{self, Random};
 use crate::run::Run;
 use crate::time::{MILLISECOND, SECOND, now_micros};
 
@@ -74,7 +74,7 @@ pub(crate) struct Ledger {
 
 impl Ledger {
     pub(super) fn new(plan: &Plan, seams: &Seams) -> Ledger {
-        let mut random = Random::of(plan.seed, "ledger");
+        let mut random = random::stream(plan.seed, "ledger");
         Ledger {
             client: HttpClient::new(seams.clone()),
             rewrites_constant: random.percent(50),

@@ -159,14 +159,14 @@ impl Run {
                 on_each(vec![self.hosts.hollow], Undo::Resume)
             }
             FaultKind::AgentKill => {
-                let number = random.next();
+                let number = random.next_u64();
                 if !self.load.kill_agent(&self.scheduler, number)? {
                     return Ok(None);
                 }
                 (vec![self.hosts.hollow], String::new(), vec![Undo::StartAgent(number)])
             }
             FaultKind::FrameworkKill => {
-                self.load.kill_framework(random.next());
+                self.load.kill_framework(random.next_u64());
                 at_once(self.hosts.clients)
             }
             FaultKind::Partition | FaultKind::PartitionOneWay | FaultKind::Duplicate if members.len() < 2 => {

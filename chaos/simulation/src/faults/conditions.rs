@@ -12,7 +12,7 @@ use super::{Begun, Undo};
 use crate::cluster::millis;
 use crate::network::{Effect, HostId, Recording, Shape};
 use crate::plan::{Fault, Span};
-use crate::random::Random;
+use crate::random::{self, Random};
 use crate::run::Run;
 use crate::time::now_micros;
 
@@ -104,7 +104,7 @@ impl Run {
     }
 
     fn shape(&self, fault: &Fault, scope: Scope, effect: Effect, what: &str, conditions: &Conditions) -> Begun {
-        let shape = Shape::new(effect, &scope.links, Random::of(fault.entropy, "shape"));
+        let shape = Shape::new(effect, &scope.links, random::stream(fault.entropy, "shape"));
         self.net.shape(fault.number, shape);
         let detail = conditions.append_to(&format!("{what} {}", scope.name));
         (scope.targets, detail, vec![Undo::Unshape(fault.number)])
@@ -173,7 +173,7 @@ impl Run {
             links: pairs(&[victim], &others[..count]),
             closed: false,
             next: now_micros(),
-            random: Random::of(fault.entropy, "loss"),
+            random: random::stream(fault.entropy, "loss"),
         });
         let detail = Conditions::erratic().append_to("in bursts");
         (vec![victim], detail, vec![Undo::StopLoss(fault.number)])
@@ -290,7 +290,7 @@ impl Run {
 
     /// Says again, on other connections, what masters said to each other.
     pub(super) fn replay(&mut self) -> anyhow::Result<()> {
-        let mut random = Random::of(self.plan.seed, &format!("replay/{}", now_micros()));
+        let mut random = random::stream(self.plan.seed, &format!("replay/{}", now_micros()));
         let mut recordings: Vec<Recording> = self.net.take_recordings();
         recordings.retain(|recording| !recording.bytes.is_empty());
         while recordings.len() > REPLAYS_MAX {

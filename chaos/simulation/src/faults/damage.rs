@@ -57,7 +57,7 @@ impl Run {
         let at = now_micros() + random.between(0, BLACKOUT_MAX.min(fault.lasts)) * MILLISECOND;
         for victim in &victims {
             self.machines[*victim].store.set_stalled(true);
-            self.faults.blackouts.push((at, *victim, random.next()));
+            self.faults.blackouts.push((at, *victim, random.next_u64()));
         }
         let undo = victims.iter().copied().map(Undo::PowerOn).collect();
         (victims, String::new(), undo)
@@ -89,7 +89,7 @@ impl Run {
                 "the next sync fails"
             }
             _ => {
-                store.lose_power_after(random.between(0, FAILS_WITHIN), random.next());
+                store.lose_power_after(random.between(0, FAILS_WITHIN), random.next_u64());
                 "the disk loses power at one of its next operations"
             }
         }
@@ -112,7 +112,7 @@ impl Run {
         let machine = &self.machines[host];
         if machine.harm.is_none()
             && random.percent(30)
-            && let Some(flipped) = machine.store.corrupt(random.next())
+            && let Some(flipped) = machine.store.corrupt(random.next_u64())
         {
             // One that has not joined yet has nothing to repair.
             let has_joined = machine.status.applied.is_some();
@@ -132,7 +132,7 @@ impl Run {
         let (path, kind) = (random.one_of(&files), *random.one_of(FileDamage::ALL));
         let at = machine
             .store
-            .edit_file(path, |content| kind.apply(content, random.next()));
+            .edit_file(path, |content| kind.apply(content, random.next_u64()));
         if kind == FileDamage::MissingFile {
             machine.store.remove_file(path);
         }

@@ -6,11 +6,11 @@ use chaos::fault::{AnyFault, FaultKind};
 use super::UNPLANNED;
 use crate::network::HostId;
 use crate::plan::Fault;
-use crate::random::Random;
+use crate::random::{self, Random};
 use crate::run::Run;
 
 /// Of a hundred planned faults of a kind, so many begin a series.
-const SERIES_PERCENT: u64 = 3;
+const SERIES_PERCENT: usize = 3;
 /// More than a master repairs in a day, even if some damage is harmless.
 const DAMAGES: u64 = 8;
 const DAMAGE_INTERVAL_MILLIS: u64 = 200;
@@ -19,7 +19,7 @@ const ELECTION_MILLIS: u64 = 1_500;
 
 /// A stream of its own leaves the fault itself as it is.
 fn draw(fault: &Fault) -> Option<Random> {
-    let mut random = Random::of(fault.entropy, "series");
+    let mut random = random::stream(fault.entropy, "series");
     (fault.number < UNPLANNED && random.percent(SERIES_PERCENT)).then_some(random)
 }
 
@@ -28,7 +28,7 @@ impl Run {
     pub(super) fn kill_follower_before(&mut self, fault: &Fault, lasts: u64) -> Result<()> {
         let (kind, mut random) = (
             AnyFault::Basic(FaultKind::Kill),
-            Random::of(fault.entropy, "dead-voter"),
+            random::stream(fault.entropy, "dead-voter"),
         );
         let mut followers = self.intended_voters();
         followers.retain(|host| !self.machines[*host].leads());
@@ -51,7 +51,7 @@ impl Run {
             let damage = Fault {
                 at: fault.at + place * DAMAGE_INTERVAL_MILLIS,
                 lasts: DAMAGE_INTERVAL_MILLIS / 2,
-                entropy: random.next(),
+                entropy: random.next_u64(),
                 ..self.faults.unplanned(fault)
             };
             self.faults.pending.push((damage, Some(host)));
@@ -72,7 +72,7 @@ impl Run {
         self.inject(&kill, Some(leader))?;
         for host in members.into_iter().filter(|host| *host != leader) {
             let image = Fault {
-                entropy: random.next(),
+                entropy: random.next_u64(),
                 ..self.faults.unplanned(fault)
             };
             self.inject(&image, Some(host))?;

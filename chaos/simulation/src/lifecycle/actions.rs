@@ -10,7 +10,7 @@ use tokio::sync::oneshot;
 use super::machine::{AgentMachine, AgentState};
 use super::{COUNTERS, lock};
 use crate::mechanisms::Mechanism;
-use crate::random::Random;
+use crate::random;
 use crate::run::{CLIENT_SLEEP_MAX, Run};
 use crate::time::now_micros;
 
@@ -161,7 +161,7 @@ impl Run {
     /// Kills the agent or its whole machine, half of the time in the middle of a commit. Returns whether that is done.
     fn crash(&mut self, machine: &AgentMachine, action: MachineAction, deadline: &mut Option<u64>) -> bool {
         let now = now_micros();
-        let random = || Random::of(self.plan.seed, &format!("crash/{}/{now}", machine.name));
+        let random = || random::stream(self.plan.seed, &format!("crash/{}/{now}", machine.name));
         let deadline = *deadline.get_or_insert_with(|| {
             let mut random = random();
             if random.percent(50) {
@@ -176,7 +176,7 @@ impl Run {
             return false;
         }
         // After a power failure, unlike an orderly reboot, no peer is told that the connections are gone.
-        let is_silent = action != MachineAction::Kill && random().next().is_multiple_of(3);
+        let is_silent = action != MachineAction::Kill && random().next_u64().is_multiple_of(3);
         if is_silent && !std::mem::replace(&mut machine.state().is_off, true) {
             self.power(machine.host, false);
         }

@@ -49,7 +49,7 @@ impl Shape {
             Effect::Delay { least, most } => self.random.between(least, most),
             Effect::Loss => {
                 let mut late = 0;
-                while self.random.next().is_multiple_of(LOSS_ONE_IN) {
+                while self.random.next_u64().is_multiple_of(LOSS_ONE_IN) {
                     late = 2 * late + RETRANSMISSION.as_micros() as u64;
                 }
                 late
@@ -67,7 +67,7 @@ mod tests {
     use super::*;
 
     fn shape(effect: Effect) -> Shape {
-        Shape::new(effect, &[(0, 1)], Random::of(1, "shape"))
+        Shape::new(effect, &[(0, 1)], crate::random::stream(1, "shape"))
     }
 
     #[test]

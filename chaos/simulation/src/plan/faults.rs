@@ -9,18 +9,18 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::{Plan, RealAgents, Topology};
 use crate::mechanisms::{Mechanism, TRIGGERS};
-use crate::random::Random;
+use crate::random::{self, Random};
 
 /// Milliseconds after a change from which the liveness check expects the cluster to have adapted.
 const ADAPTED: u64 = 10_500;
 /// Long enough for the autopilot to act, and for the checks of quorums and launches to apply afterwards.
 const UNATTENDED_PHASE: u64 = 34_000;
 /// Conditions under which a cluster may bootstrap, with how many lasting seeds of a hundred do.
-const THROUGHOUT: [(K, u64); 3] = [(K::Delay, 50), (K::DiskSlow, 30), (K::Loss, 15)];
+const THROUGHOUT: [(K, usize); 3] = [(K::Delay, 50), (K::DiskSlow, 30), (K::Loss, 15)];
 /// Most seeds draw at most so many kinds, and add some of those that their topology is sensitive to.
 const KINDS_MAX: u64 = 6;
 /// Of a hundred faults, so many wait for a step of a mechanism, and twice as many if there are few.
-const TRIGGERED_PERCENT: u64 = 25;
+const TRIGGERED_PERCENT: usize = 25;
 
 /// The kinds that were asked for; all if none was. A simulation has no thread that writes the log, and its CPU time is free.
 pub(crate) fn kinds_or_all(asked: &[AnyFault]) -> Vec<AnyFault> {
@@ -111,7 +111,7 @@ impl Display for Fault {
 
 /// The faults in the order in which they are due, and the length of their phase in milliseconds.
 pub(super) fn draw(plan: &Plan, allowed: &[AnyFault]) -> (Vec<Fault>, u64) {
-    let mut random = Random::of(plan.seed, "faults");
+    let mut random = random::stream(plan.seed, "faults");
     let kinds = subset(plan, allowed, &mut random);
     let (window, count) = match plan.tempo {
         _ if kinds.is_empty() => (ADAPTED, 0),
@@ -183,7 +183,7 @@ fn subset(plan: &Plan, allowed: &[AnyFault], random: &mut Random) -> Vec<AnyFaul
 
 /// Each fault has a stream of its own, so that leaving one out changes no other.
 fn fault(plan: &Plan, number: u64, kinds: &[AnyFault], window: u64) -> Fault {
-    let mut random = Random::of(plan.seed, &format!("fault/{number}"));
+    let mut random = random::stream(plan.seed, &format!("fault/{number}"));
     let (kind, has_canary) = (*random.one_of(kinds), matches!(plan.real_agents, RealAgents::Canary(_)));
     let (least, most) = match (plan.tempo, kind, random.between(1, 100)) {
         (Tempo::Mixed, AnyFault::IsolatedMasters, ..=40) if has_canary => (90_000, 130_000),
@@ -203,7 +203,7 @@ fn fault(plan: &Plan, number: u64, kinds: &[AnyFault], window: u64) -> Fault {
         trigger,
         lasts: random.between(least, most),
         span: if least < ADAPTED { Span::Brief } else { Span::Lasting },
-        entropy: random.next(),
+        entropy: random.next_u64(),
     }
 }
 
@@ -249,7 +249,7 @@ fn lasting(kinds: &[AnyFault], allowed: &[AnyFault], random: &mut Random) -> (Ve
         trigger: None,
         lasts: if span == Span::Throughout { phase } else { lasts },
         span,
-        entropy: random.next(),
+        entropy: random.next_u64(),
     };
     (drawn.into_iter().zip(0..).map(fault).collect(), phase)
 }

@@ -9,7 +9,7 @@ use client::MasterList;
 
 use crate::cluster::master_list;
 use crate::network::HostId;
-use crate::random::Random;
+use crate::random;
 
 /// The machines are numbered in this order: voters, spares, learners, idle ones.
 #[derive(Clone, Debug)]
@@ -36,7 +36,7 @@ pub(crate) struct Topology {
 
 impl Topology {
     pub(super) fn draw(seed: u64, voters: Option<usize>) -> Topology {
-        let mut random = Random::of(seed, "topology");
+        let mut random = random::stream(seed, "topology");
         let voters = voters.unwrap_or(*random.one_of(&[1, 3, 3, 3, 3, 5]));
         let is_outdated = random.percent(12);
         Topology {

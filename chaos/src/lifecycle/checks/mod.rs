@@ -19,7 +19,7 @@ use super::framework::{Stage, has_passed};
 use super::ledger::{MASTERS, Problem, VolumeState};
 use super::operator::Operator;
 use super::report::Check;
-use crate::workload::draw::Draw;
+use crate::random::Random;
 
 /// The result of one look; the error lists the problems.
 type Look<T = ()> = Result<T, Vec<Problem>>;
@@ -62,7 +62,7 @@ impl Checks<'_> {
         for volume in context.ledger().volumes.values_mut() {
             volume.state = VolumeState::Discarded;
         }
-        let mut draw = Draw::new(context.settings.seed, "lifecycle-checks");
+        let mut draw = Random::named(context.settings.seed, "lifecycle-checks");
         for framework in &operator.frameworks {
             let kills = draw.percent(50);
             let stage = Stage::Clearing { kills };

@@ -29,7 +29,7 @@ use self::work::Want;
 pub(super) use self::work::has_passed;
 use super::ledger::Kill;
 use super::{Context, sleep_until_some};
-use crate::workload::draw::Draw;
+use crate::random::Random;
 
 /// The end of the error with which a master rejects a framework that no longer exists.
 const REMOVED: &str = "has been removed";
@@ -75,7 +75,7 @@ impl Handle {
 
 pub(super) fn start_all(context: &Arc<Context>, tasks: &mut JoinSet<()>) -> Vec<Handle> {
     let start = |number| {
-        let mut draw = Draw::new(context.settings.seed, &format!("lifecycle-{number}"));
+        let mut draw = Random::named(context.settings.seed, &format!("lifecycle-{number}"));
         let profile = Profile::draw(number, &context.settings, &mut draw);
         context.step(&profile.name, format!("{profile:?}"));
         let (orders, inbox) = mpsc::channel(16);
@@ -123,7 +123,7 @@ impl Connection {
 struct Framework {
     context: Arc<Context>,
     profile: Profile,
-    draw: Draw,
+    draw: Random,
     stage: Stage,
     roles: Vec<String>,
     id: Option<String>,

@@ -7,7 +7,7 @@ use proto::v1::framework_info::{Capability, capability};
 
 use crate::lifecycle::Settings;
 use crate::lifecycle::ledger::TaskKind;
-use crate::workload::draw::Draw;
+use crate::random::Random;
 
 /// Marathon's failover timeout.
 const WEEK: Duration = Duration::from_secs(7 * 24 * 3600);
@@ -29,7 +29,7 @@ pub(in crate::lifecycle) struct Profile {
 
 impl Profile {
     /// The first framework has only defaults, and the second is like Marathon, so that every run has both kinds.
-    pub(super) fn draw(number: usize, settings: &Settings, draw: &mut Draw) -> Profile {
+    pub(super) fn draw(number: usize, settings: &Settings, draw: &mut Random) -> Profile {
         let name = format!("lifecycle-{number}");
         let drawn = Profile {
             name: name.clone(),
@@ -62,7 +62,7 @@ impl Profile {
         profile
     }
 
-    pub(super) fn task_kind(&self, draw: &mut Draw) -> TaskKind {
+    pub(super) fn task_kind(&self, draw: &mut Random) -> TaskKind {
         let weights = [2, usize::from(self.has_groups), usize::from(self.has_executors)];
         [TaskKind::Command, TaskKind::Group, TaskKind::Custom][draw.weighted(&weights)]
     }

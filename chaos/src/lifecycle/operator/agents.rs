@@ -9,7 +9,7 @@ use tokio::time::sleep;
 use super::{Lane, Operation, Operator, Outcome};
 use crate::lifecycle::fleet::{FleetError, MachineAction};
 use crate::lifecycle::ledger::VolumeState;
-use crate::workload::draw::Draw;
+use crate::random::Random;
 
 /// `RestartSec=` of the packaged unit.
 const RESTART_PAUSE: Duration = Duration::from_secs(2);
@@ -17,7 +17,7 @@ const RESTART_PAUSE: Duration = Duration::from_secs(2);
 impl Operator {
     /// Starts the agents, some on the previous release, and keeps them running.
     pub(in crate::lifecycle) async fn install(self: &Arc<Self>, background: &mut JoinSet<()>) {
-        let mut draw = Draw::new(self.context.settings.seed, "lifecycle-install");
+        let mut draw = Random::named(self.context.settings.seed, "lifecycle-install");
         for machine in 0..self.context.machines.len() {
             if let Err(error) = self.choose_release(machine, &mut draw).await {
                 self.record(Operation::Upgrade, self.hostname(machine), Err(error));
@@ -75,7 +75,7 @@ impl Operator {
     }
 
     /// Chooses the release for an empty work directory.
-    async fn choose_release(&self, machine: usize, draw: &mut Draw) -> Outcome {
+    async fn choose_release(&self, machine: usize, draw: &mut Random) -> Outcome {
         // The first machine always has the release under test.
         let upgrades = self.context.settings.operations.contains(&Operation::Upgrade);
         if upgrades && machine > 0 && (machine == 1 || draw.percent(30)) {
@@ -85,13 +85,13 @@ impl Operator {
         Ok(())
     }
 
-    pub(super) async fn on_agent(&self, operation: Operation, machine: usize, draw: &mut Draw) -> Outcome {
+    pub(super) async fn on_agent(&self, operation: Operation, machine: usize, draw: &mut Random) -> Outcome {
         let outcome = self.take_down(operation, machine, draw).await;
         self.start(machine).await;
         outcome
     }
 
-    async fn take_down(&self, operation: Operation, machine: usize, draw: &mut Draw) -> Outcome {
+    async fn take_down(&self, operation: Operation, machine: usize, draw: &mut Random) -> Outcome {
         use MachineAction as A;
         match operation {
             Operation::Kill => self.act(machine, A::Kill).await?,
@@ -137,7 +137,7 @@ impl Operator {
         Ok(())
     }
 
-    async fn reinstall(&self, machine: usize, draw: &mut Draw) -> Outcome {
+    async fn reinstall(&self, machine: usize, draw: &mut Random) -> Outcome {
         self.retire(machine, draw).await?;
         match self.choose_release(machine, draw).await {
             Err(FleetError::Unsupported) => Ok(()),
@@ -146,7 +146,7 @@ impl Operator {
     }
 
     /// Marks the agent gone, and empties its machine.
-    pub(super) async fn retire(&self, machine: usize, draw: &mut Draw) -> Outcome {
+    pub(super) async fn retire(&self, machine: usize, draw: &mut Random) -> Outcome {
         let agent = self.agent_id(machine)?;
         // The machine has died, or is retired while it works.
         if draw.percent(50) {
@@ -168,7 +168,7 @@ impl Operator {
         }
     }
 
-    pub(super) async fn fill_disk(&self, machine: usize, draw: &mut Draw) -> Outcome {
+    pub(super) async fn fill_disk(&self, machine: usize, draw: &mut Random) -> Outcome {
         self.act(machine, MachineAction::FillDisk).await?;
         self.hold(draw).await;
         self.act(machine, MachineAction::FreeDisk).await

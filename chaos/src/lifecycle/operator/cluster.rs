@@ -10,10 +10,10 @@ use super::{Operation, Operator, Outcome};
 use crate::lifecycle::fleet::{FleetError, MasterAction};
 use crate::lifecycle::framework::Order;
 use crate::lifecycle::ledger::MASTERS;
-use crate::workload::draw::Draw;
+use crate::random::Random;
 
 impl Operator {
-    pub(super) async fn on_framework(&self, operation: Operation, number: usize, draw: &mut Draw) -> Outcome {
+    pub(super) async fn on_framework(&self, operation: Operation, number: usize, draw: &mut Random) -> Outcome {
         let (framework, settings) = (&self.frameworks[number], &self.context.settings);
         let name = &framework.profile.name;
         match operation {
@@ -61,7 +61,7 @@ impl Operator {
         drop(self.change(name, &format!("TEARDOWN {id}"), attempt).await);
     }
 
-    pub(super) async fn on_masters(&self, operation: Operation, draw: &mut Draw) -> Outcome {
+    pub(super) async fn on_masters(&self, operation: Operation, draw: &mut Random) -> Outcome {
         let fleet = &self.context.fleet;
         match operation {
             Operation::RollingRestart => fleet.on_masters(MasterAction::RollingRestart).await,

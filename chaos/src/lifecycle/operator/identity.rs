@@ -10,7 +10,7 @@ use tokio::time::{sleep, timeout};
 use super::{Lane, Operator, Outcome};
 use crate::lifecycle::fleet::{FleetError, MachineAction};
 use crate::lifecycle::ledger::Ledger;
-use crate::workload::draw::Draw;
+use crate::random::Random;
 
 /// The detected amounts of disk between which a machine alternates. Its volumes fit in both.
 const DISK_MEGABYTES: [u32; 2] = [256, 240];
@@ -37,7 +37,7 @@ impl Operator {
         Ok(())
     }
 
-    pub(super) async fn resize(&self, machine: usize, draw: &mut Draw) -> Outcome {
+    pub(super) async fn resize(&self, machine: usize, draw: &mut Random) -> Outcome {
         let id = self.own_id(machine).await;
         let id = id.ok_or_else(|| FleetError::Refused("its agent is not registered".to_owned()))?;
         self.act(machine, [MachineAction::Stop, MachineAction::Reboot][draw.below(2)])
@@ -47,7 +47,7 @@ impl Operator {
     }
 
     /// Retires a machine, and boots it from an image of another one while that one's agent restarts.
-    pub(super) async fn replace_by_clone(&self, machine: usize, draw: &mut Draw) -> Outcome {
+    pub(super) async fn replace_by_clone(&self, machine: usize, draw: &mut Random) -> Outcome {
         let find = || original_for(&self.context.ledger(), machine);
         let refused = || FleetError::Refused("no other machine has the release under test".to_owned());
         let original = find().ok_or_else(refused)?;

@@ -23,7 +23,7 @@ use super::fleet::FleetError;
 use super::framework::{Handle, Order, Stage};
 use super::ledger::{MASTERS, Problem};
 use super::report::Check;
-use crate::workload::draw::Draw;
+use crate::random::Random;
 
 macro_rules! operations {
     ($($kind:ident = $name:literal, $what:literal;)*) => {
@@ -136,7 +136,7 @@ impl Operator {
     /// Operates until the faults end, and returns whether all operations then completed within the bound.
     pub(super) async fn operate(self: &Arc<Self>, faults_end: &CancellationToken) -> bool {
         let settings = &self.context.settings;
-        let mut draw = Draw::new(settings.seed, "lifecycle-operator");
+        let mut draw = Random::named(settings.seed, "lifecycle-operator");
         let mut in_flight = InFlight::default();
         let mut deck = Vec::new();
         let mut pause = settings.warm_up;
@@ -203,7 +203,7 @@ impl Operator {
     }
 
     /// Starts a random operation of the deck that has a free target, if there is one.
-    fn start_one(self: &Arc<Self>, deck: &mut Vec<Operation>, draw: &mut Draw, in_flight: &mut InFlight) -> bool {
+    fn start_one(self: &Arc<Self>, deck: &mut Vec<Operation>, draw: &mut Random, in_flight: &mut InFlight) -> bool {
         let first = draw.below(deck.len());
         let mut order: Vec<usize> = (first..deck.len()).chain(0..first).collect();
         // Every kind has its first turn as early as possible.
@@ -216,7 +216,7 @@ impl Operator {
                 let lock = |lane| Arc::clone(&self.lanes[&lane]).try_lock_owned().ok();
                 if let Some(guards) = lanes(operation, target).into_iter().map(lock).collect() {
                     deck.swap_remove(index);
-                    let draw = Draw::new(draw.next_u64(), operation.name());
+                    let draw = Random::named(draw.next_u64(), operation.name());
                     self.spawn(operation, target, Some(guards), draw, in_flight);
                     return true;
                 }
@@ -255,7 +255,7 @@ impl Operator {
         operation: Operation,
         target: usize,
         guards: Option<Vec<OwnedMutexGuard<()>>>,
-        mut draw: Draw,
+        mut draw: Random,
         in_flight: &mut InFlight,
     ) {
         let lanes = lanes(operation, target);
@@ -283,7 +283,7 @@ impl Operator {
         });
     }
 
-    async fn perform(&self, operation: Operation, target: usize, draw: &mut Draw) -> Outcome {
+    async fn perform(&self, operation: Operation, target: usize, draw: &mut Random) -> Outcome {
         match lanes(operation, target)[0] {
             Lane::Process(_) => self.on_agent(operation, target, draw).await,
             Lane::Disk(_) => self.fill_disk(target, draw).await,
@@ -315,7 +315,7 @@ impl Operator {
     }
 
     /// Waits for a random time, which is often very short.
-    async fn hold(&self, draw: &mut Draw) {
+    async fn hold(&self, draw: &mut Random) {
         let longest = self.context.settings.hold / if draw.percent(30) { 20 } else { 1 };
         sleep(draw.duration(Duration::ZERO, longest)).await;
     }

@@ -12,7 +12,7 @@ use proto::v1::{DrainState, MachineId, TimeInfo, Unavailability};
 use super::{Operation, Operator, Outcome};
 use crate::lifecycle::checks::{MasterView, agent_id_of};
 use crate::lifecycle::fleet::FleetError;
-use crate::workload::draw::Draw;
+use crate::random::Random;
 
 fn is_draining(agent: &Agent) -> bool {
     agent.drain_info.is_some_and(|it| it.state() == DrainState::Draining)
@@ -87,7 +87,7 @@ impl Operator {
         }
     }
 
-    pub(super) async fn take_out_of_service(&self, operation: Operation, machine: usize, draw: &mut Draw) -> Outcome {
+    pub(super) async fn take_out_of_service(&self, operation: Operation, machine: usize, draw: &mut Random) -> Outcome {
         let (api, hostname) = (&self.context.api, self.hostname(machine));
         let id = self.agent_id(machine)?;
         if operation == Operation::Drain {
@@ -131,7 +131,7 @@ impl Operator {
         }
     }
 
-    pub(super) async fn maintain(&self, machine: usize, draw: &mut Draw) -> Outcome {
+    pub(super) async fn maintain(&self, machine: usize, draw: &mut Random) -> Outcome {
         let outcome = async {
             self.set_scheduled(machine, true).await?;
             self.hold(draw).await;

@@ -7,15 +7,15 @@ use nix::sys::signal::Signal;
 
 use super::partition::begun;
 use super::{Begun, FaultError, HOLD_MIN, hold, not_now};
+use crate::random::Random;
 use crate::run::arena::Arena;
-use crate::run::dice::Dice;
 use crate::run::network::{Effect, Host};
 
 /// Longest silence of an agent: beyond that after which the masters of a run hold it for unreachable.
 pub(super) const PAUSE_MAX: Duration = Duration::from_secs(9);
 
 /// `kill -9` of an agent, which is started again; connections of all hollow agents are reset where there are only those.
-pub(super) async fn kill(arena: &Arc<Arena>, mut dice: Dice) -> Result<Begun, FaultError> {
+pub(super) async fn kill(arena: &Arc<Arena>, mut dice: Random) -> Result<Begun, FaultError> {
     let place = dice.below(arena.cluster.agents.len());
     let Some(agent) = arena.cluster.agents.get(place) else {
         let count = arena
@@ -40,7 +40,7 @@ pub(super) async fn kill(arena: &Arc<Arena>, mut dice: Dice) -> Result<Begun, Fa
 }
 
 /// SIGSTOP of an agent, SIGCONT at the end.
-pub(super) async fn pause(arena: &Arc<Arena>, mut dice: Dice) -> Result<Begun, FaultError> {
+pub(super) async fn pause(arena: &Arc<Arena>, mut dice: Random) -> Result<Begun, FaultError> {
     let place = dice.below(arena.cluster.agents.len() + 1);
     let Some(agent) = arena.cluster.agents.get(place) else {
         let rule = arena
@@ -48,7 +48,7 @@ pub(super) async fn pause(arena: &Arc<Arena>, mut dice: Dice) -> Result<Begun, F
             .add(Effect::Block, |from, to| from == Host::Hollow || to == Host::Hollow);
         let targets = vec![Host::Hollow.to_string()];
         return Ok(Begun {
-            hold: dice.between(HOLD_MIN, PAUSE_MAX),
+            hold: dice.duration(HOLD_MIN, PAUSE_MAX),
             ..begun(arena, &mut dice, targets, "cut off".to_owned(), rule)
         });
     };
@@ -60,11 +60,11 @@ pub(super) async fn pause(arena: &Arc<Arena>, mut dice: Dice) -> Result<Begun, F
             None => Ok(()),
         }
     };
-    Ok(Begun::new(vec![name], "", dice.between(HOLD_MIN, PAUSE_MAX), end))
+    Ok(Begun::new(vec![name], "", dice.duration(HOLD_MIN, PAUSE_MAX), end))
 }
 
 /// A scheduler of a workload dies; another takes its framework over.
-pub(super) fn kill_framework(arena: &Arc<Arena>, mut dice: Dice) -> Begun {
-    arena.framework_kills.kill(dice.next());
+pub(super) fn kill_framework(arena: &Arc<Arena>, mut dice: Random) -> Begun {
+    arena.framework_kills.kill(dice.next_u64());
     Begun::new(vec!["a framework".to_owned()], "", hold(&mut dice), async { Ok(()) })
 }

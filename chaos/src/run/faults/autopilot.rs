@@ -7,15 +7,15 @@ use tokio::time::{Instant, sleep};
 
 use super::kill::restart;
 use super::{BACK_LIMIT, Begun, FaultError, members, not_now, whether_leads};
+use crate::random::Random;
 use crate::run::arena::Arena;
 use crate::run::cluster::layout::REPLACE_VOTER_AFTER;
-use crate::run::dice::Dice;
 
 const PAUSE_MAX: Duration = Duration::from_secs(10);
 const RETRY: Duration = Duration::from_secs(1);
 
 /// A voter is down until a spare has replaced it. It then starts with unchanged flags, and is the next spare.
-pub(super) async fn host_outage(arena: &Arc<Arena>, mut dice: Dice) -> Result<Begun, FaultError> {
+pub(super) async fn host_outage(arena: &Arc<Arena>, mut dice: Random) -> Result<Begun, FaultError> {
     let (victim, leads) = members::pick_voter(arena, &mut dice).await?;
     let (place, node_id, name) = (victim.place, victim.node_id(), victim.name());
     victim.keep(false);
@@ -40,7 +40,7 @@ pub(super) async fn host_outage(arena: &Arc<Arena>, mut dice: Dice) -> Result<Be
     Ok(Begun::new(vec![name], whether_leads(leads), Duration::ZERO, end))
 }
 
-pub(super) async fn pause(arena: &Arc<Arena>, mut dice: Dice) -> Result<Begun, FaultError> {
+pub(super) async fn pause(arena: &Arc<Arena>, mut dice: Random) -> Result<Begun, FaultError> {
     let paused = arena.cluster.raft_command("autopilot", &["pause"]).await?;
     let arena = Arc::clone(arena);
     // A command that has failed may still have reached a member.
@@ -64,5 +64,5 @@ pub(super) async fn pause(arena: &Arc<Arena>, mut dice: Dice) -> Result<Begun, F
             sleep(RETRY).await;
         }
     };
-    Ok(Begun::new(Vec::new(), "", dice.between(RETRY, PAUSE_MAX), end))
+    Ok(Begun::new(Vec::new(), "", dice.duration(RETRY, PAUSE_MAX), end))
 }

@@ -8,8 +8,8 @@ use std::sync::Arc;
 use anyhow::Context;
 
 use super::{Begun, FaultError, hold, not_now, whether_leads};
+use crate::random::Random;
 use crate::run::arena::Arena;
-use crate::run::dice::Dice;
 
 /// Jumps in seconds: over a leap second, an hour, a day, and back as well.
 const JUMPS: [&str; 6] = ["+1", "-1", "+3600", "-3600", "+86400", "-86400"];
@@ -52,22 +52,22 @@ pub(crate) fn set_right(file: &Path) -> anyhow::Result<()> {
 }
 
 /// The clock of a master jumps, and jumps back at the end.
-pub(super) async fn jump(arena: &Arc<Arena>, dice: Dice) -> Result<Begun, FaultError> {
+pub(super) async fn jump(arena: &Arc<Arena>, dice: Random) -> Result<Begun, FaultError> {
     turn(arena, dice, &JUMPS).await
 }
 
 /// The clock of a master runs at another speed.
-pub(super) async fn skew(arena: &Arc<Arena>, dice: Dice) -> Result<Begun, FaultError> {
+pub(super) async fn skew(arena: &Arc<Arena>, dice: Random) -> Result<Begun, FaultError> {
     turn(arena, dice, &SPEEDS).await
 }
 
-async fn turn(arena: &Arc<Arena>, mut dice: Dice, choices: &[&str]) -> Result<Begun, FaultError> {
+async fn turn(arena: &Arc<Arena>, mut dice: Random, choices: &[&str]) -> Result<Begun, FaultError> {
     let (master, leads) = arena
         .pick_master(&mut dice)
         .await
         .ok_or_else(|| not_now("no master is running"))?;
     let file = file(&arena.config.directory, master.place);
-    let to = dice.pick(choices).unwrap_or(TRUE);
+    let to = dice.pick(choices).cloned().unwrap_or(TRUE);
     set(&file, to)?;
     let detail = format!("{}, {to}", whether_leads(leads));
     let end = async move { Ok(set_right(&file)?) };

@@ -12,9 +12,9 @@ use super::kill::restart;
 use super::members::{self, master, replace_dead};
 use super::{BACK_LIMIT, Begun, FaultError, not_now, whether_leads};
 use crate::fault::FileDamage;
+use crate::random::Random;
 use crate::run::arena::Arena;
 use crate::run::cluster::master::Master;
-use crate::run::dice::Dice;
 
 /// Longest wait until the log is purged beyond what a master has.
 const PURGE_LIMIT: Duration = Duration::from_secs(45);
@@ -35,7 +35,7 @@ enum Disturbance {
 }
 
 /// One file of a stopped master is damaged.
-pub(super) async fn corrupt(arena: &Arc<Arena>, mut dice: Dice) -> Result<Begun, FaultError> {
+pub(super) async fn corrupt(arena: &Arc<Arena>, mut dice: Random) -> Result<Begun, FaultError> {
     let (victim, leads) = stop_victim(arena, &mut dice).await?;
     let detail = format!("{}, {}", whether_leads(leads), damage(&victim.data(), &mut dice)?);
     Ok(begun(arena, victim, &detail, None, dice))
@@ -43,7 +43,7 @@ pub(super) async fn corrupt(arena: &Arc<Arena>, mut dice: Dice) -> Result<Begun,
 
 /// A master loses its directory. Half of the time, or if it `always_returns`, the directory returns later,
 /// as a volume that had failed to mount.
-pub(super) async fn wipe(arena: &Arc<Arena>, always_returns: bool, mut dice: Dice) -> Result<Begun, FaultError> {
+pub(super) async fn wipe(arena: &Arc<Arena>, always_returns: bool, mut dice: Random) -> Result<Begun, FaultError> {
     let (victim, leads) = stop_victim(arena, &mut dice).await?;
     let image = ((dice.coin() || always_returns) && repairs_itself(arena)).then(|| victim.disk.join("image"));
     if let Some(image) = &image {
@@ -69,7 +69,7 @@ fn repairs_itself(arena: &Arena) -> bool {
     arena.config.other_program.is_none() || arena.cluster.mixes_builds
 }
 
-async fn stop_victim<'a>(arena: &'a Arena, dice: &mut Dice) -> Result<(&'a Master, bool), FaultError> {
+async fn stop_victim<'a>(arena: &'a Arena, dice: &mut Random) -> Result<(&'a Master, bool), FaultError> {
     let (victim, leads) = arena
         .pick_master(dice)
         .await
@@ -93,7 +93,7 @@ fn rename(from: &Path, to: &Path) -> anyhow::Result<()> {
     fs::rename(from, to).with_context(|| format!("cannot rename {}", from.display()))
 }
 
-fn begun(arena: &Arc<Arena>, victim: &Master, detail: &str, image: Option<PathBuf>, mut dice: Dice) -> Begun {
+fn begun(arena: &Arc<Arena>, victim: &Master, detail: &str, image: Option<PathBuf>, mut dice: Random) -> Begun {
     use Disturbance::{Election, MembershipChange, MoreDamage, Nothing};
     let disturbance = [Nothing, MoreDamage, Election, MembershipChange][dice.below(4)];
     let (arena, place) = (Arc::clone(arena), victim.place);
@@ -124,7 +124,7 @@ async fn recover(
     arena: &Arc<Arena>,
     victim: &Master,
     disturbance: Disturbance,
-    mut dice: Dice,
+    mut dice: Random,
 ) -> Result<(), FaultError> {
     let statuses = arena.statuses().await;
     let committed = statuses
@@ -132,7 +132,7 @@ async fn recover(
         .filter_map(|(_, status)| Some(status.committed?.index))
         .max();
     arena.cluster.start_master(victim).await?;
-    sleep(dice.between(Duration::ZERO, REPAIR_TIME)).await;
+    sleep(dice.duration(Duration::ZERO, REPAIR_TIME)).await;
     match (disturbance, arena.leader().await) {
         (Disturbance::MoreDamage, _) => {
             stop(victim).await?;
@@ -166,16 +166,16 @@ async fn recover(
 }
 
 /// Damages a file below the directory; says how.
-fn damage(directory: &Path, dice: &mut Dice) -> anyhow::Result<String> {
+fn damage(directory: &Path, dice: &mut Random) -> anyhow::Result<String> {
     let mut files = Vec::new();
     collect(directory, &mut files)?;
     files.sort();
-    let Some((path, kind)) = dice.pick(&files).zip(dice.pick(FileDamage::ALL)) else {
+    let Some((path, kind)) = dice.pick(&files).cloned().zip(dice.pick(FileDamage::ALL).cloned()) else {
         return Ok("no file yet".to_owned());
     };
     let failed = || format!("cannot damage {}", path.display());
     let mut content = fs::read(&path).with_context(failed)?;
-    let at = kind.apply(&mut content, dice.next());
+    let at = kind.apply(&mut content, dice.next_u64());
     match kind {
         FileDamage::MissingFile => fs::remove_file(&path),
         _ => fs::write(&path, content).and_then(|()| fs::File::open(&path)?.sync_all()),
@@ -202,7 +202,7 @@ fn collect(directory: &Path, files: &mut Vec<PathBuf>) -> anyhow::Result<()> {
 }
 
 /// A master is away until the log that it would need is purged; it has to come back by a snapshot.
-pub(super) async fn snapshot(arena: &Arc<Arena>, mut dice: Dice) -> Result<Begun, FaultError> {
+pub(super) async fn snapshot(arena: &Arc<Arena>, mut dice: Random) -> Result<Begun, FaultError> {
     let leader = arena.leader().await.ok_or_else(|| not_now("there is no leader"))?;
     let followers: Vec<usize> = arena
         .cluster
@@ -210,7 +210,10 @@ pub(super) async fn snapshot(arena: &Arc<Arena>, mut dice: Dice) -> Result<Begun
         .map(|member| member.place)
         .filter(|place| *place != leader.place)
         .collect();
-    let place = dice.pick(&followers).ok_or_else(|| not_now("there is no follower"))?;
+    let place = dice
+        .pick(&followers)
+        .cloned()
+        .ok_or_else(|| not_now("there is no follower"))?;
     let victim = arena
         .cluster
         .masters
@@ -254,7 +257,7 @@ mod tests {
         let path = directory.join("below/file");
         for seed in 0..50 {
             fs::write(&path, [7; 1000]).unwrap();
-            let what = damage(&directory, &mut Dice::new(seed)).unwrap();
+            let what = damage(&directory, &mut Random::new(seed)).unwrap();
             assert_ne!(fs::read(&path).ok(), Some(vec![7; 1000]), "{what}");
         }
         fs::remove_dir_all(&directory).unwrap();

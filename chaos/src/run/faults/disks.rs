@@ -6,9 +6,9 @@ use std::time::Duration;
 use super::kill::restart;
 use super::{BACK_LIMIT, Begun, FaultError, hold, not_now, whether_leads};
 use crate::conditions::{Conditions, SYNC_MAX};
+use crate::random::Random;
 use crate::run::arena::Arena;
 use crate::run::cluster::master::Master;
-use crate::run::dice::Dice;
 use crate::run::disks::Disk;
 
 /// Shortest sync of a slow disk.
@@ -23,7 +23,7 @@ const FULL_MAX: Duration = Duration::from_secs(5);
 /// A running master on such a disk: the leader, if it has one, in half of the cases. The flag says whether it leads.
 async fn pick<'a>(
     arena: &'a Arena,
-    dice: &mut Dice,
+    dice: &mut Random,
     fits: impl Fn(&Disk) -> bool,
 ) -> Result<(&'a Master, bool), FaultError> {
     let leader = arena.leader().await.map(|leader| leader.place);
@@ -38,6 +38,7 @@ async fn pick<'a>(
         Some(leader) if dice.coin() => leader,
         _ => dice
             .pick(&candidates)
+            .cloned()
             .ok_or_else(|| not_now("no master runs on such a disk"))?,
     };
     let master = arena.cluster.masters.get(place);
@@ -58,7 +59,7 @@ async fn order(arena: &Arena, place: usize, order: &str) -> Result<(), FaultErro
 }
 
 /// Power is lost at one master, or at all of them at once.
-pub(super) async fn lose_power(arena: &Arc<Arena>, mut dice: Dice) -> Result<Begun, FaultError> {
+pub(super) async fn lose_power(arena: &Arc<Arena>, mut dice: Random) -> Result<Begun, FaultError> {
     let (master, leads) = pick(arena, &mut dice, is_volume).await?;
     let hits_all = dice.below(ALL_ONE_IN) == 0;
     let (mut places, mut targets) = (Vec::new(), Vec::new());
@@ -73,7 +74,7 @@ pub(super) async fn lose_power(arena: &Arc<Arena>, mut dice: Dice) -> Result<Beg
     let torn = dice.coin();
     for place in &places {
         let cut = if torn {
-            format!("tear {}", dice.next())
+            format!("tear {}", dice.next_u64())
         } else {
             "cut".to_owned()
         };
@@ -98,11 +99,11 @@ pub(super) async fn lose_power(arena: &Arc<Arena>, mut dice: Dice) -> Result<Beg
 
 /// Writes and syncs of one master fail. It has to end, or to go on as if nothing had been: what it must not do is to
 /// acknowledge what is not there, and that the checks see.
-pub(super) async fn fail(arena: &Arc<Arena>, mut dice: Dice) -> Result<Begun, FaultError> {
+pub(super) async fn fail(arena: &Arc<Arena>, mut dice: Random) -> Result<Begun, FaultError> {
     let (master, leads) = pick(arena, &mut dice, is_volume).await?;
     let (place, name) = (master.place, master.name());
     master.keep(false);
-    let what = dice.pick(&["fail", "fail-syncs"]).unwrap_or("fail");
+    let what = dice.pick(&["fail", "fail-syncs"]).cloned().unwrap_or("fail");
     order(arena, place, what).await?;
     let detail = format!("{}, {what}", whether_leads(leads));
     let again = Arc::clone(arena);
@@ -123,7 +124,7 @@ pub(super) async fn fail(arena: &Arc<Arena>, mut dice: Dice) -> Result<Begun, Fa
 }
 
 /// The disk of one master is full for a while. It has to live, and to take part again when there is room.
-pub(super) async fn fill(arena: &Arc<Arena>, mut dice: Dice) -> Result<Begun, FaultError> {
+pub(super) async fn fill(arena: &Arc<Arena>, mut dice: Random) -> Result<Begun, FaultError> {
     let (master, leads) = pick(arena, &mut dice, |disk| !matches!(disk, Disk::Plain)).await?;
     let (place, name) = (master.place, master.name());
     match arena.disks.get(place) {
@@ -146,24 +147,24 @@ pub(super) async fn fill(arena: &Arc<Arena>, mut dice: Dice) -> Result<Begun, Fa
             }
         }
     };
-    let time = dice.between(Duration::from_millis(500), FULL_MAX);
+    let time = dice.duration(Duration::from_millis(500), FULL_MAX);
     Ok(Begun::new(vec![name], whether_leads(leads), time, end))
 }
 
 /// The disk of one master is slow or hangs, or those of all masters that are on a volume.
-pub(super) async fn slow(arena: &Arc<Arena>, mut dice: Dice) -> Result<Begun, FaultError> {
+pub(super) async fn slow(arena: &Arc<Arena>, mut dice: Random) -> Result<Begun, FaultError> {
     let (victim, leads) = pick(arena, &mut dice, is_volume).await?;
     let hits_all = dice.below(ALL_ONE_IN) == 0;
     let (command, what, conditions) = match dice.below(4) {
         0 => ("hang".to_owned(), "no sync completes".to_owned(), Conditions::hung()),
         1 => {
-            let latency = dice.between(SLOW_MIN, SLOW_WRITE_MAX);
+            let latency = dice.duration(SLOW_MIN, SLOW_WRITE_MAX);
             let what = format!("{} ms for each write and sync", latency.as_millis());
             // A flush takes any number of writes.
             (format!("slow {}", latency.as_micros()), what, Conditions::erratic())
         }
         _ => {
-            let latency = dice.between(SLOW_MIN, SYNC_MAX);
+            let latency = dice.duration(SLOW_MIN, SYNC_MAX);
             let what = format!("{} ms for each sync", latency.as_millis());
             let conditions = Conditions::slow(Duration::ZERO, latency);
             (format!("slow-syncs {}", latency.as_micros()), what, conditions)

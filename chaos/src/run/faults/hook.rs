@@ -12,19 +12,22 @@ use tokio::time::timeout;
 
 use super::{Begun, FaultError, hold, not_now};
 use crate::fault::AnyFault;
+use crate::random::Random;
 use crate::run::arena::Arena;
-use crate::run::dice::Dice;
 
 /// Limit of one call of the program.
 const HOOK_LIMIT: Duration = Duration::from_secs(120);
 
 /// Calls the program; the target is the address of a master, in half of the cases of the leader.
-pub(super) async fn begin(kind: AnyFault, arena: &Arc<Arena>, mut dice: Dice) -> Result<Begun, FaultError> {
+pub(super) async fn begin(kind: AnyFault, arena: &Arc<Arena>, mut dice: Random) -> Result<Begun, FaultError> {
     let hook = arena.config.hook.clone().ok_or_else(|| not_now("--hook is not set"))?;
     let leader = arena.given_leader().await;
     let target = match leader {
         Some(leader) if dice.coin() => leader,
-        _ => dice.pick(&arena.given()).ok_or_else(|| not_now("no master is known"))?,
+        _ => dice
+            .pick(&arena.given())
+            .cloned()
+            .ok_or_else(|| not_now("no master is known"))?,
     };
     call(&hook, kind, &target, "begin").await?;
     let again = target.clone();

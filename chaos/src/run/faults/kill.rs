@@ -4,14 +4,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::{BACK_LIMIT, Begun, FaultError, hold, not_now, whether_leads};
+use crate::random::Random;
 use crate::run::arena::Arena;
-use crate::run::dice::Dice;
 
 /// Longest time without any master.
 const DARKNESS_MAX: Duration = Duration::from_millis(1500);
 
 /// `kill -9` of one master.
-pub(super) async fn kill(arena: &Arc<Arena>, mut dice: Dice) -> Result<Begun, FaultError> {
+pub(super) async fn kill(arena: &Arc<Arena>, mut dice: Random) -> Result<Begun, FaultError> {
     let (master, leads) = arena
         .pick_victim(&mut dice)
         .await
@@ -29,7 +29,7 @@ pub(super) async fn kill(arena: &Arc<Arena>, mut dice: Dice) -> Result<Begun, Fa
 }
 
 /// `kill -9` of all of them.
-pub(super) async fn kill_all(arena: &Arc<Arena>, mut dice: Dice) -> Result<Begun, FaultError> {
+pub(super) async fn kill_all(arena: &Arc<Arena>, mut dice: Random) -> Result<Begun, FaultError> {
     let (mut places, mut targets) = (Vec::new(), Vec::new());
     for master in arena.cluster.members() {
         master.keep(false);
@@ -37,13 +37,13 @@ pub(super) async fn kill_all(arena: &Arc<Arena>, mut dice: Dice) -> Result<Begun
         places.push(master.place);
         targets.push(master.name());
     }
-    let darkness = dice.between(Duration::ZERO, DARKNESS_MAX);
+    let darkness = dice.duration(Duration::ZERO, DARKNESS_MAX);
     dice.shuffle(&mut places);
     Ok(Begun::new(targets, "", darkness, restart(Arc::clone(arena), places)))
 }
 
 /// SIGTERM to one master, which hands over first.
-pub(super) async fn stop(arena: &Arc<Arena>, mut dice: Dice) -> Result<Begun, FaultError> {
+pub(super) async fn stop(arena: &Arc<Arena>, mut dice: Random) -> Result<Begun, FaultError> {
     let (master, leads) = arena
         .pick_master(&mut dice)
         .await

@@ -12,8 +12,8 @@ use tokio::time::timeout;
 use super::partition::begun;
 use super::{Begun, FaultError, hold, not_now};
 use crate::conditions::{BYTES_PER_SECOND_MIN, Conditions, LOSS_ONE_IN, QUEUEING, RETRANSMISSION, ROUND_TRIP_MAX};
+use crate::random::Random;
 use crate::run::arena::Arena;
-use crate::run::dice::Dice;
 use crate::run::network::{Effect, Host};
 
 /// Shortest round trip of a distant master.
@@ -40,7 +40,7 @@ enum Scope {
 }
 
 impl Scope {
-    async fn draw(arena: &Arena, dice: &mut Dice) -> Result<Scope, FaultError> {
+    async fn draw(arena: &Arena, dice: &mut Random) -> Result<Scope, FaultError> {
         if dice.below(4) == 0 {
             return Ok(Scope::Masters);
         }
@@ -52,7 +52,7 @@ impl Scope {
     }
 
     /// Narrows the links of one master to one direction in half of the cases.
-    fn or_one_way(self, dice: &mut Dice) -> Scope {
+    fn or_one_way(self, dice: &mut Random) -> Scope {
         match (self, dice.below(4)) {
             (Scope::Of(host), 0) => Scope::From(host),
             (Scope::Of(host), 1) => Scope::To(host),
@@ -77,7 +77,7 @@ impl Scope {
     }
 
     /// Applies an effect to these links.
-    fn begin(self, arena: &Arc<Arena>, dice: &mut Dice, effect: Effect, what: &str, conditions: Conditions) -> Begun {
+    fn begin(self, arena: &Arc<Arena>, dice: &mut Random, effect: Effect, what: &str, conditions: Conditions) -> Begun {
         let rule = arena.switchboard.add(effect, move |from, to| self.holds(from, to));
         let direction = match self {
             Scope::From(_) => ", outbound",
@@ -93,7 +93,7 @@ impl Scope {
 }
 
 /// Links are long, narrow or erratic.
-pub(super) async fn delay(arena: &Arc<Arena>, mut dice: Dice) -> Result<Begun, FaultError> {
+pub(super) async fn delay(arena: &Arc<Arena>, mut dice: Random) -> Result<Begun, FaultError> {
     let scope = Scope::draw(arena, &mut dice).await?.or_one_way(&mut dice);
     let slow = |round_trip| Conditions::slow(round_trip, Duration::ZERO);
     let (low, high, conditions) = match dice.below(6) {
@@ -103,12 +103,12 @@ pub(super) async fn delay(arena: &Arc<Arena>, mut dice: Dice) -> Result<Begun, F
             return Ok(scope.begin(arena, &mut dice, effect, "10 Mbit/s", slow(QUEUEING)));
         }
         1 => {
-            let low = dice.between(DELAY_MIN, DELAY_MAX / 2);
-            (low, dice.between(low, DELAY_MAX), Conditions::erratic())
+            let low = dice.duration(DELAY_MIN, DELAY_MAX / 2);
+            (low, dice.duration(low, DELAY_MAX), Conditions::erratic())
         }
         _ => {
-            let round_trip = dice.between(ROUND_TRIP_MIN, ROUND_TRIP_MAX);
-            let jitter = dice.between(Duration::ZERO, round_trip / 3);
+            let round_trip = dice.duration(ROUND_TRIP_MIN, ROUND_TRIP_MAX);
+            let jitter = dice.duration(Duration::ZERO, round_trip / 3);
             let directions = if matches!(scope, Scope::From(_) | Scope::To(_)) {
                 1
             } else {
@@ -123,7 +123,7 @@ pub(super) async fn delay(arena: &Arc<Arena>, mut dice: Dice) -> Result<Begun, F
 }
 
 /// Pieces are lost and come after a pause, with all that is behind them.
-pub(super) async fn loss(arena: &Arc<Arena>, mut dice: Dice) -> Result<Begun, FaultError> {
+pub(super) async fn loss(arena: &Arc<Arena>, mut dice: Random) -> Result<Begun, FaultError> {
     let scope = Scope::draw(arena, &mut dice).await?.or_one_way(&mut dice);
     let (one_in, conditions) = match dice.coin() {
         // Most pieces are on time, so the leader need not hand over.
@@ -131,7 +131,7 @@ pub(super) async fn loss(arena: &Arc<Arena>, mut dice: Dice) -> Result<Begun, Fa
             LOSS_ONE_IN,
             Conditions::slow(RETRANSMISSION, Duration::ZERO).everywhere(true),
         ),
-        false => (dice.pick(&[2, 5, 20]).unwrap_or(5), Conditions::erratic()),
+        false => (dice.pick(&[2, 5, 20]).cloned().unwrap_or(5), Conditions::erratic()),
     };
     let effect = Effect::Lose {
         one_in,
@@ -141,7 +141,7 @@ pub(super) async fn loss(arena: &Arc<Arena>, mut dice: Dice) -> Result<Begun, Fa
 }
 
 /// Connections overtake each other.
-pub(super) async fn reorder(arena: &Arc<Arena>, mut dice: Dice) -> Result<Begun, FaultError> {
+pub(super) async fn reorder(arena: &Arc<Arena>, mut dice: Random) -> Result<Begun, FaultError> {
     let scope = Scope::draw(arena, &mut dice).await?;
     let effect = Effect::Reorder { high: REORDER_MAX };
     let what = format!("by up to {} ms", REORDER_MAX.as_millis());
@@ -150,7 +150,7 @@ pub(super) async fn reorder(arena: &Arc<Arena>, mut dice: Dice) -> Result<Begun,
 }
 
 /// Connections of a live master are reset.
-pub(super) async fn reset(arena: &Arc<Arena>, mut dice: Dice) -> Result<Begun, FaultError> {
+pub(super) async fn reset(arena: &Arc<Arena>, mut dice: Random) -> Result<Begun, FaultError> {
     let scope = Scope::draw(arena, &mut dice).await?;
     let count = arena.reset(|from, to| scope.holds(from, to)).await?;
     let detail = format!("{count} connections");
@@ -158,7 +158,7 @@ pub(super) async fn reset(arena: &Arc<Arena>, mut dice: Dice) -> Result<Begun, F
 }
 
 /// What masters say to each other from now on is said again at the end, on connections of its own.
-pub(super) async fn duplicate(arena: &Arc<Arena>, mut dice: Dice) -> Result<Begun, FaultError> {
+pub(super) async fn duplicate(arena: &Arc<Arena>, mut dice: Random) -> Result<Begun, FaultError> {
     let scope = Scope::draw(arena, &mut dice).await?;
     let among_masters = move |from: Host, to: Host| scope.holds(from, to) && from.is_master() && to.is_master();
     let rule = arena.switchboard.add(Effect::Record, among_masters);

@@ -8,10 +8,10 @@ use tokio::time::sleep;
 use super::kill::restart;
 use super::{BACK_LIMIT, Begun, FaultError, not_now, whether_leads};
 use crate::history::{Operation, Outcome};
+use crate::random::Random;
 use crate::run::arena::Arena;
 use crate::run::cluster::Said;
 use crate::run::cluster::master::Master;
-use crate::run::dice::Dice;
 
 /// A command that meets an election is given again so often, after this pause.
 const TRIES: u32 = 10;
@@ -48,7 +48,7 @@ pub(super) fn master(arena: &Arena, place: usize) -> Result<&Master, FaultError>
 }
 
 /// A running voter, and whether it leads.
-pub(super) async fn pick_voter<'a>(arena: &'a Arena, dice: &mut Dice) -> Result<(&'a Master, bool), FaultError> {
+pub(super) async fn pick_voter<'a>(arena: &'a Arena, dice: &mut Random) -> Result<(&'a Master, bool), FaultError> {
     let voters = arena.voters().await;
     let picked = arena.pick_master(dice).await;
     picked
@@ -137,7 +137,7 @@ async fn complete_promotion(arena: &Arena, node_id: u64) -> Result<(), FaultErro
 }
 
 /// Leadership is handed to another master.
-pub(super) async fn transfer(arena: &Arc<Arena>, mut dice: Dice) -> Result<Begun, FaultError> {
+pub(super) async fn transfer(arena: &Arc<Arena>, mut dice: Random) -> Result<Begun, FaultError> {
     let leader = arena.leader().await.ok_or_else(|| not_now("there is no leader"))?;
     let others: Vec<u64> = arena
         .voters()
@@ -146,7 +146,10 @@ pub(super) async fn transfer(arena: &Arc<Arena>, mut dice: Dice) -> Result<Begun
         .filter(|member| member.place != leader.place)
         .map(Master::node_id)
         .collect();
-    let to = dice.pick(&others).ok_or_else(|| not_now("there is only one member"))?;
+    let to = dice
+        .pick(&others)
+        .cloned()
+        .ok_or_else(|| not_now("there is only one member"))?;
     let said = match dice.coin() {
         true => command(arena, "transfer", to, &["transfer-leader", &to.to_string()]).await?,
         false => command(arena, "transfer", 0, &["transfer-leader"]).await?,
@@ -161,7 +164,7 @@ pub(super) async fn transfer(arena: &Arc<Arena>, mut dice: Dice) -> Result<Begun
 }
 
 /// One master more, as long as there is a place and only one more than at the beginning.
-pub(super) async fn add(arena: &Arc<Arena>, _dice: Dice) -> Result<Begun, FaultError> {
+pub(super) async fn add(arena: &Arc<Arena>, _dice: Random) -> Result<Begun, FaultError> {
     if arena.voter_count() > arena.config.masters {
         return Err(not_now("a member was already added"));
     }
@@ -177,7 +180,7 @@ pub(super) async fn add(arena: &Arc<Arena>, _dice: Dice) -> Result<Begun, FaultE
 }
 
 /// One master less, as long as there are more than at the beginning.
-pub(super) async fn remove(arena: &Arc<Arena>, mut dice: Dice) -> Result<Begun, FaultError> {
+pub(super) async fn remove(arena: &Arc<Arena>, mut dice: Random) -> Result<Begun, FaultError> {
     if arena.voter_count() <= arena.config.masters {
         return Err(not_now("no member was added yet"));
     }
@@ -229,7 +232,7 @@ pub(super) async fn replace_all(arena: &Arc<Arena>) -> Result<Begun, FaultError>
 }
 
 /// A master dies for good, is removed, and another takes its place.
-pub(super) async fn replace(arena: &Arc<Arena>, mut dice: Dice) -> Result<Begun, FaultError> {
+pub(super) async fn replace(arena: &Arc<Arena>, mut dice: Random) -> Result<Begun, FaultError> {
     let (victim, leads) = arena
         .pick_master(&mut dice)
         .await

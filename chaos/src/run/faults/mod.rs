@@ -30,12 +30,12 @@ pub(crate) use self::availability::{Surroundings, lack_of_prlimit, obstacle};
 pub(crate) use self::relocation::move_master;
 pub(crate) use self::upgrade::{hold_version, rolling_restart};
 use super::arena::Arena;
-use super::dice::Dice;
 use crate::check::starvation::Starvation;
 use crate::conditions::Conditions;
 use crate::fault::{AnyFault, FaultKind};
 use crate::history::{FaultRecord, Micros, Record};
 use crate::partial::Kind;
+use crate::random::Random;
 
 /// Shortest and longest time that most faults hold: some elections long.
 const HOLD_MIN: Duration = Duration::from_millis(300);
@@ -179,7 +179,7 @@ pub(crate) fn may_last(kind: FaultKind, begun: &Begun) -> bool {
 }
 
 /// Begins a fault.
-pub(crate) async fn begin(kind: AnyFault, arena: &Arc<Arena>, dice: Dice) -> Result<Begun, FaultError> {
+pub(crate) async fn begin(kind: AnyFault, arena: &Arc<Arena>, dice: Random) -> Result<Begun, FaultError> {
     let mut begun = match kind {
         _ if arena.config.cluster.is_some() => hook::begin(kind, arena, dice).await?,
         AnyFault::Basic(kind) => begin_basic(kind, arena, dice).await?,
@@ -199,7 +199,7 @@ pub(crate) async fn begin(kind: AnyFault, arena: &Arc<Arena>, dice: Dice) -> Res
     Ok(begun)
 }
 
-async fn begin_basic(kind: FaultKind, arena: &Arc<Arena>, dice: Dice) -> Result<Begun, FaultError> {
+async fn begin_basic(kind: FaultKind, arena: &Arc<Arena>, dice: Random) -> Result<Begun, FaultError> {
     use FaultKind as K;
     match kind {
         K::Kill => kill::kill(arena, dice).await,
@@ -257,8 +257,8 @@ pub(crate) async fn complete_procedure(arena: &Arena, kind: FaultKind, begun: Be
     ended
 }
 
-fn hold(dice: &mut Dice) -> Duration {
-    dice.between(HOLD_MIN, HOLD_MAX)
+fn hold(dice: &mut Random) -> Duration {
+    dice.duration(HOLD_MIN, HOLD_MAX)
 }
 
 /// What the history says of a master that was hit.

@@ -11,8 +11,8 @@ use tokio::task::JoinSet;
 use tokio::time::sleep;
 
 use super::{Begun, FaultError, not_now};
+use crate::random::Random;
 use crate::run::arena::Arena;
-use crate::run::dice::Dice;
 
 const HOLD_MIN: Duration = Duration::from_secs(2);
 const HOLD_MAX: Duration = Duration::from_secs(8);
@@ -80,7 +80,7 @@ impl Flood {
     }
 }
 
-pub(super) fn begin(arena: &Arena, mut dice: Dice) -> Result<Begun, FaultError> {
+pub(super) fn begin(arena: &Arena, mut dice: Random) -> Result<Begun, FaultError> {
     let (mut flood, masters) = (Flood::default(), &arena.masters);
     let detail = match dice.below(if masters.credential().is_some() { 3 } else { 2 }) {
         0 => {
@@ -104,6 +104,6 @@ pub(super) fn begin(arena: &Arena, mut dice: Dice) -> Result<Begun, FaultError> 
             _ => Ok(()),
         }
     };
-    let hold = dice.between(HOLD_MIN, HOLD_MAX);
+    let hold = dice.duration(HOLD_MIN, HOLD_MAX);
     Ok(Begun::new(vec!["the leader".to_owned()], detail, hold, end))
 }

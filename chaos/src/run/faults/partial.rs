@@ -7,8 +7,8 @@ use anyhow::Context;
 
 use super::{Begun, FaultError, not_now};
 use crate::partial::{Fault, Kind, Settings};
+use crate::random::Random;
 use crate::run::arena::Arena;
-use crate::run::dice::Dice;
 
 /// From too short for the masters to notice, to long enough for a handover and for the timeouts of connections.
 const HOLD_MIN: Duration = Duration::from_secs(2);
@@ -16,7 +16,7 @@ const HOLD_MAX: Duration = Duration::from_secs(15);
 /// Victims are drawn from all places, of which some are empty.
 const DRAWS: usize = 20;
 
-pub(super) async fn begin(kind: Kind, arena: &Arc<Arena>, mut dice: Dice) -> Result<Begun, FaultError> {
+pub(super) async fn begin(kind: Kind, arena: &Arc<Arena>, mut dice: Random) -> Result<Begun, FaultError> {
     let hosts = arena
         .hosts
         .clone()
@@ -25,7 +25,7 @@ pub(super) async fn begin(kind: Kind, arena: &Arc<Arena>, mut dice: Dice) -> Res
     // All hollow agents together count as the last one.
     let agents = arena.config.real_agents + arena.config.hollow_agents.min(1);
     let draw = |_| {
-        let settings = Settings::new(dice.next(), arena.cluster.masters.len(), agents, vec![kind]);
+        let settings = Settings::new(dice.next_u64(), arena.cluster.masters.len(), agents, vec![kind]);
         let fault = Fault::overlapping(kind, leader.place, &settings);
         let targets = hosts.targets(arena, fault);
         (!targets.is_empty()).then_some((fault, targets))
@@ -51,7 +51,7 @@ pub(super) async fn begin(kind: Kind, arena: &Arc<Arena>, mut dice: Dice) -> Res
     Ok(Begun::new(
         targets,
         fault.to_string(),
-        dice.between(HOLD_MIN, HOLD_MAX),
+        dice.duration(HOLD_MIN, HOLD_MAX),
         end,
     ))
 }

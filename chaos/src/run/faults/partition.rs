@@ -7,12 +7,12 @@ use super::agents::PAUSE_MAX;
 use super::{Begun, FaultError, HOLD_MIN, hold, not_now};
 use crate::conditions::Conditions;
 use crate::fault::PartialPartition;
+use crate::random::Random;
 use crate::run::arena::Arena;
-use crate::run::dice::Dice;
 use crate::run::network::{Effect, Host, RuleId};
 
 /// Places of the voters, shuffled; the leader first in half of the cases.
-async fn members(arena: &Arena, dice: &mut Dice) -> Result<Vec<usize>, FaultError> {
+async fn members(arena: &Arena, dice: &mut Random) -> Result<Vec<usize>, FaultError> {
     let mut places: Vec<usize> = arena.voters().await.iter().map(|master| master.place).collect();
     if places.len() < 3 {
         return Err(not_now("fewer than three voters are known"));
@@ -35,7 +35,13 @@ fn names(places: impl IntoIterator<Item = usize>) -> Vec<String> {
 }
 
 /// Ends by taking rules away.
-pub(super) fn begun(arena: &Arc<Arena>, dice: &mut Dice, targets: Vec<String>, detail: String, rule: RuleId) -> Begun {
+pub(super) fn begun(
+    arena: &Arc<Arena>,
+    dice: &mut Random,
+    targets: Vec<String>,
+    detail: String,
+    rule: RuleId,
+) -> Begun {
     let switchboard = Arc::clone(&arena.switchboard);
     let end = async move {
         switchboard.remove(rule);
@@ -45,7 +51,7 @@ pub(super) fn begun(arena: &Arc<Arena>, dice: &mut Dice, targets: Vec<String>, d
 }
 
 /// The first `targets` of `places` are named in the history.
-fn partial(arena: &Arc<Arena>, dice: &mut Dice, places: &[usize], targets: usize, shape: PartialPartition) -> Begun {
+fn partial(arena: &Arc<Arena>, dice: &mut Random, places: &[usize], targets: usize, shape: PartialPartition) -> Begun {
     let masters: Vec<Host> = places.iter().copied().map(Host::Master).collect();
     let cut = shape.cuts(&masters);
     let conditions = Conditions::cut(cut.iter().map(|(from, to)| (from.to_string(), to.to_string())));
@@ -58,7 +64,7 @@ fn partial(arena: &Arc<Arena>, dice: &mut Dice, places: &[usize], targets: usize
 
 /// Two groups of masters, the first one smaller than a majority. In half of the cases clients reach only one of them.
 /// Or a partial partition, in which one master reaches only one other.
-pub(super) async fn halves(arena: &Arc<Arena>, mut dice: Dice) -> Result<Begun, FaultError> {
+pub(super) async fn halves(arena: &Arc<Arena>, mut dice: Random) -> Result<Begun, FaultError> {
     let places = members(arena, &mut dice).await?;
     if dice.below(4) == 0 {
         return Ok(partial(arena, &mut dice, &places, 1, PartialPartition::OnePeer));
@@ -83,7 +89,7 @@ pub(super) async fn halves(arena: &Arc<Arena>, mut dice: Dice) -> Result<Begun, 
 }
 
 /// One master hears the others and is not heard, or is heard and does not hear; on all of its links or on one.
-pub(super) async fn one_way(arena: &Arc<Arena>, mut dice: Dice) -> Result<Begun, FaultError> {
+pub(super) async fn one_way(arena: &Arc<Arena>, mut dice: Random) -> Result<Begun, FaultError> {
     let places = members(arena, &mut dice).await?;
     let (inbound, all_links) = (dice.coin(), dice.coin());
     Ok(partial(
@@ -96,7 +102,7 @@ pub(super) async fn one_way(arena: &Arc<Arena>, mut dice: Dice) -> Result<Begun,
 }
 
 /// Everybody reaches both neighbours and nobody else, in a ring or a chain.
-pub(super) async fn ring(arena: &Arc<Arena>, mut dice: Dice) -> Result<Begun, FaultError> {
+pub(super) async fn ring(arena: &Arc<Arena>, mut dice: Random) -> Result<Begun, FaultError> {
     let places = members(arena, &mut dice).await?;
     let shape = match places.len() > 3 && dice.below(3) != 0 {
         true => PartialPartition::Ring,
@@ -106,7 +112,7 @@ pub(super) async fn ring(arena: &Arc<Arena>, mut dice: Dice) -> Result<Begun, Fa
 }
 
 /// Everybody reaches as many of the nearest as make a majority, each another one.
-pub(super) async fn majority_ring(arena: &Arc<Arena>, mut dice: Dice) -> Result<Begun, FaultError> {
+pub(super) async fn majority_ring(arena: &Arc<Arena>, mut dice: Random) -> Result<Begun, FaultError> {
     let places = members(arena, &mut dice).await?;
     Ok(partial(
         arena,
@@ -118,7 +124,7 @@ pub(super) async fn majority_ring(arena: &Arc<Arena>, mut dice: Dice) -> Result<
 }
 
 /// The leader, or another master, reaches no agent, no framework and no operator.
-pub(super) async fn clients(arena: &Arc<Arena>, mut dice: Dice) -> Result<Begun, FaultError> {
+pub(super) async fn clients(arena: &Arc<Arena>, mut dice: Random) -> Result<Begun, FaultError> {
     let leader = arena.leader().await.ok_or_else(|| not_now("there is no leader"))?;
     let victim = Host::Master(leader.place);
     let rule = arena.switchboard.add(Effect::Block, move |from: Host, to: Host| {
@@ -134,13 +140,13 @@ pub(super) async fn clients(arena: &Arc<Arena>, mut dice: Dice) -> Result<Begun,
 }
 
 /// No master reaches an agent, a framework or an operator.
-pub(super) fn isolate_masters(arena: &Arc<Arena>, mut dice: Dice) -> Begun {
+pub(super) fn isolate_masters(arena: &Arc<Arena>, mut dice: Random) -> Begun {
     let rule = arena
         .switchboard
         .add(Effect::Block, |from, to| from.is_master() != to.is_master());
     let targets = names(arena.cluster.members().map(|master| master.place));
     Begun {
-        hold: dice.between(HOLD_MIN, PAUSE_MAX),
+        hold: dice.duration(HOLD_MIN, PAUSE_MAX),
         ..begun(arena, &mut dice, targets, String::new(), rule)
     }
 }

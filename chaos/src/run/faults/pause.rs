@@ -3,14 +3,14 @@
 use std::sync::Arc;
 
 use super::{Begun, FaultError, hold, not_now, whether_leads};
+use crate::random::Random;
 use crate::run::arena::Arena;
-use crate::run::dice::Dice;
 
 /// One pause in so many hits all masters, as when the host of their virtual machines stalls.
 const ALL_ONE_IN: usize = 8;
 
 /// SIGSTOP, and SIGCONT at the end.
-pub(super) async fn begin(arena: &Arc<Arena>, mut dice: Dice) -> Result<Begun, FaultError> {
+pub(super) async fn begin(arena: &Arc<Arena>, mut dice: Random) -> Result<Begun, FaultError> {
     let (victim, leads) = arena
         .pick_master(&mut dice)
         .await

@@ -11,11 +11,11 @@ use anyhow::Context;
 use super::kill::restart;
 use super::members::master;
 use super::{BACK_LIMIT, Begun, FaultError, not_now, whether_leads};
+use crate::random::Random;
 use crate::run::arena::Arena;
-use crate::run::dice::Dice;
 
 /// A master moves to a free place, and back, so that the flags of the others stay right for a repair.
-pub(crate) async fn move_master(arena: &Arc<Arena>, mut dice: Dice) -> Result<Begun, FaultError> {
+pub(crate) async fn move_master(arena: &Arc<Arena>, mut dice: Random) -> Result<Begun, FaultError> {
     let free = arena.cluster.free_place();
     let free = free.ok_or_else(|| not_now("no free master slot"))?.place;
     let picked = arena.pick_master(&mut dice).await;

@@ -8,8 +8,8 @@ use tokio::time::{Instant, sleep};
 
 use super::kill::restart;
 use super::{BACK_LIMIT, Begun, FaultError};
+use crate::random::Random;
 use crate::run::arena::Arena;
-use crate::run::dice::Dice;
 
 /// Time between two attempts to hold the cluster version.
 const RETRY: Duration = Duration::from_secs(1);
@@ -48,7 +48,7 @@ async fn has_risen(arena: &Arena) -> bool {
 
 /// Deals mixed builds out again. Otherwise goes to the other build, or back to the first one; without another build it is a
 /// rolling restart.
-pub(super) fn begin(arena: &Arc<Arena>, dice: Dice) -> Begun {
+pub(super) fn begin(arena: &Arc<Arena>, dice: Random) -> Begun {
     if arena.cluster.mixes_builds {
         let to = |number, _| arena.cluster.nth_build(number).to_owned();
         return roll(arena, dice, to, "to another mix of builds".to_owned());
@@ -68,13 +68,13 @@ pub(super) fn begin(arena: &Arc<Arena>, dice: Dice) -> Begun {
 }
 
 /// Restarts every master as the build of its place.
-pub(crate) fn rolling_restart(arena: &Arc<Arena>, dice: Dice) -> Begun {
+pub(crate) fn rolling_restart(arena: &Arc<Arena>, dice: Random) -> Begun {
     let to = |_, place| arena.cluster.program(place);
     roll(arena, dice, to, "a rolling restart".to_owned())
 }
 
 /// `to` gets the turn and the place of a master.
-fn roll(arena: &Arc<Arena>, mut dice: Dice, to: impl Fn(usize, usize) -> PathBuf, detail: String) -> Begun {
+fn roll(arena: &Arc<Arena>, mut dice: Random, to: impl Fn(usize, usize) -> PathBuf, detail: String) -> Begun {
     let mut places: Vec<usize> = arena.cluster.members().map(|master| master.place).collect();
     dice.shuffle(&mut places);
     let targets = places.iter().filter_map(|place| arena.cluster.masters.get(*place));

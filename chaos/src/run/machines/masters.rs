@@ -9,7 +9,7 @@ use anyhow::Result;
 use super::{RealFleet, harness};
 use crate::fault::{AnyFault, FaultKind};
 use crate::lifecycle::{FleetError, MasterAction};
-use crate::run::dice::Dice;
+use crate::random::Random;
 use crate::run::faults::{self, BACK_LIMIT, FaultError};
 
 impl From<FaultError> for FleetError {
@@ -29,14 +29,14 @@ impl RealFleet {
         let _calm = arena.calm.write().await;
         match action {
             MasterAction::RollingRestart => {
-                let begun = faults::rolling_restart(arena, Dice::new(arena.next_procedure.load(Ordering::Relaxed)));
+                let begun = faults::rolling_restart(arena, Random::new(arena.next_procedure.load(Ordering::Relaxed)));
                 Ok(faults::complete_procedure(arena, FaultKind::Upgrade, begun).await?)
             }
             MasterAction::Replace(number) => {
                 let begun = faults::begin(
                     AnyFault::Basic(FaultKind::ReplaceMember),
                     arena,
-                    Dice::new(number as u64),
+                    Random::new(number as u64),
                 )
                 .await?;
                 Ok(faults::complete_procedure(arena, FaultKind::ReplaceMember, begun).await?)

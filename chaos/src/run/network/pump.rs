@@ -12,7 +12,7 @@ use tokio::time::{Instant, sleep_until};
 
 use super::Host;
 use super::switchboard::Switchboard;
-use crate::run::dice::Dice;
+use crate::random::Random;
 
 /// Most bytes of one piece.
 const PIECE_BYTES: usize = 16 << 10;
@@ -36,7 +36,7 @@ pub(super) async fn pump(way: Way, mut reader: OwnedReadHalf, writer: &mut Owned
     let incoming = way.clone();
     let reading = async move {
         let way = incoming;
-        let mut dice = Dice::new(way.connection);
+        let mut dice = Random::new(way.connection);
         let mut due = Instant::now();
         loop {
             let mut piece = BytesMut::with_capacity(PIECE_BYTES);
@@ -48,7 +48,7 @@ pub(super) async fn pump(way: Way, mut reader: OwnedReadHalf, writer: &mut Owned
             }
             let late = way
                 .switchboard
-                .lateness(way.from, way.to, way.connection, dice.next(), piece.len());
+                .lateness(way.from, way.to, way.connection, dice.next_u64(), piece.len());
             // Bytes of one connection never overtake each other.
             due = due.max(Instant::now() + late);
             if sender.send((due, piece.freeze())).await.is_err() {

@@ -18,10 +18,10 @@ use super::identities::Identities;
 use super::secrets::Generation;
 use crate::fault::FaultKind;
 use crate::history::{Coverage, Record};
+use crate::random::Random;
 use crate::run::arena::Arena;
 use crate::run::cluster::agent::Agent;
 use crate::run::cluster::master::Master;
-use crate::run::dice::Dice;
 use crate::run::faults::{self, FaultError};
 
 const ROUND_PAUSE: Duration = Duration::from_secs(45);
@@ -92,7 +92,7 @@ async fn run_rounds(arena: &Arc<Arena>, security: &Security, faults_end: &Cancel
                 break;
             };
             security.secrets.add_key()?;
-            let restart = faults::rolling_restart(arena, Dice::new(rounds as u64));
+            let restart = faults::rolling_restart(arena, Random::new(rounds as u64));
             faults::complete_procedure(arena, FaultKind::Upgrade, restart).await?;
             keys += 1;
         }
@@ -117,7 +117,7 @@ async fn move_master(arena: &Arc<Arena>, round: usize, faults_end: &Cancellation
     let Some(_calm) = faults_end.run_until_cancelled(arena.calm.write()).await else {
         return Ok(false);
     };
-    match faults::move_master(arena, Dice::new(arena.config.seed ^ round as u64)).await {
+    match faults::move_master(arena, Random::new(arena.config.seed ^ round as u64)).await {
         Err(FaultError::NotNow(reason)) => {
             tracing::info!(reason, "no master moves in this round");
             Ok(false)

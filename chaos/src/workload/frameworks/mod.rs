@@ -17,10 +17,10 @@ use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
 use self::instance::{End, Instance};
-use super::draw::Draw;
 use super::scribe::{Scribe, done, unknown};
 use super::{HarnessError, Options, Summary, Workload, World, check, join, mean_pause, reads};
 use crate::history::{Operation, Outcome};
+use crate::random::Random;
 
 /// Schedulers that fight over one framework.
 const INSTANCES: usize = 2;
@@ -63,7 +63,7 @@ pub(super) async fn run(world: World, options: Options, scribe: Scribe) -> Resul
             let name = format!("{}-{number}{letter}", options.name);
             let lane = Lane {
                 instance: Instance::new(name.clone(), world.clone(), scribe.clone()),
-                draw: Draw::new(world.seed, &name),
+                draw: Random::named(world.seed, &name),
                 name,
                 number: number as u64,
                 shared: Arc::clone(&shared),
@@ -84,7 +84,7 @@ struct Lane {
     name: String,
     number: u64,
     instance: Instance,
-    draw: Draw,
+    draw: Random,
     shared: Arc<Shared>,
     world: World,
     options: Options,

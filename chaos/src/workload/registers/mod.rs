@@ -15,10 +15,10 @@ use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
 use self::kinds::{KINDS, Register};
-use super::draw::Draw;
 use super::scribe::{Scribe, done, of_failed_write, unknown};
 use super::{HarnessError, Options, Summary, Workload, World, check, join, mean_pause, reads};
 use crate::history::{Operation, Outcome};
+use crate::random::Random;
 
 /// Longest time of one call.
 const CALL_LIMIT: Duration = Duration::from_secs(10);
@@ -46,7 +46,7 @@ pub(super) async fn run(world: World, options: Options, scribe: Scribe) -> Resul
         let name = format!("{}-{number}", options.name);
         let operator = Operator::new(&world.masters, Encoding::Protobuf, world.seams.clone()).with_limit(CALL_LIMIT);
         let client = Client {
-            draw: Draw::new(world.seed, &name),
+            draw: Random::named(world.seed, &name),
             name,
             world: world.clone(),
             options: options.clone(),
@@ -62,7 +62,7 @@ pub(super) async fn run(world: World, options: Options, scribe: Scribe) -> Resul
 
 struct Client {
     name: String,
-    draw: Draw,
+    draw: Random,
     world: World,
     options: Options,
     scribe: Scribe,

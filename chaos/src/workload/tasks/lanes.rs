@@ -15,7 +15,7 @@ use tokio::time::{Instant, sleep, sleep_until};
 use super::framework::{Framework, KnownTask, Owed};
 use super::settings;
 use crate::history::Operation;
-use crate::workload::draw::Draw;
+use crate::random::Random;
 use crate::workload::reads;
 use crate::workload::sights::{ROLE, hex};
 use crate::workload::{HarnessError, World, mean_pause};
@@ -61,7 +61,7 @@ enum Action {
 /// One lane, until the stop.
 pub(super) async fn act(framework: Arc<Framework>, lane: usize) -> Result<(), HarnessError> {
     let client = format!("{}/lane-{lane}", framework.name);
-    let mut draw = Draw::new(framework.world.seed, &client);
+    let mut draw = Random::named(framework.world.seed, &client);
     let mean = mean_pause(&framework.options, framework.options.clients * LANES);
     let weights = ACTIONS.map(|(_, weight)| weight);
     let lane = Lane { framework, client };
@@ -178,7 +178,7 @@ struct Lane {
 
 impl Lane {
     /// Launches on the oldest offer, unless there are tasks enough.
-    async fn launch(&self, draw: &mut Draw) {
+    async fn launch(&self, draw: &mut Random) {
         let offer = {
             let mut state = self.framework.state();
             if state.tasks.len() >= self.framework.options.objects {
@@ -194,7 +194,7 @@ impl Lane {
     }
 
     /// Uses an offer that is void. Its tasks must never run.
-    async fn launch_on_gone_offer(&self, draw: &mut Draw) {
+    async fn launch_on_gone_offer(&self, draw: &mut Random) {
         let offer = {
             let mut state = self.framework.state();
             let at = draw.below(state.gone.len());
@@ -206,7 +206,7 @@ impl Lane {
         }
     }
 
-    async fn launch_on(&self, offer: Offer, count: usize, draw: &mut Draw) {
+    async fn launch_on(&self, offer: Offer, count: usize, draw: &mut Random) {
         let Some((scheduler, framework)) = self.framework.scheduler() else {
             return;
         };
@@ -256,7 +256,7 @@ impl Lane {
     }
 
     /// Tasks under fresh ids, as many as fit the offer and at least one, known to the framework before they are sent.
-    fn tasks_for(&self, offer: &Offer, count: usize, draw: &mut Draw) -> Vec<TaskInfo> {
+    fn tasks_for(&self, offer: &Offer, count: usize, draw: &mut Random) -> Vec<TaskInfo> {
         let needed = Resources::parse_flag(TASK_RESOURCES, "*").expect("the constant is a list of resources");
         let resources = needed.allocated_to(ROLE).to_proto();
         let mut available = Resources::from_proto(&offer.resources)
@@ -325,7 +325,7 @@ impl Lane {
     }
 
     /// Kills a task, rather one that waits for it.
-    async fn kill(&self, draw: &mut Draw) {
+    async fn kill(&self, draw: &mut Random) {
         let tasks: Vec<(String, KnownTask)> = {
             let state = self.framework.state();
             let tasks = state.tasks.iter();
@@ -343,7 +343,7 @@ impl Lane {
     }
 
     /// Kills a task that has ended.
-    async fn kill_in_vain(&self, draw: &mut Draw) {
+    async fn kill_in_vain(&self, draw: &mut Random) {
         let ended: Vec<String> = self.framework.state().ended.iter().cloned().collect();
         if let Some(id) = draw.pick(&ended) {
             self.kill_task(id.clone(), String::new()).await;
@@ -363,7 +363,7 @@ impl Lane {
         note(self.framework.scribe.call(&self.client, operation, call).await);
     }
 
-    async fn reconcile_some(&self, draw: &mut Draw) {
+    async fn reconcile_some(&self, draw: &mut Random) {
         let mut tasks: Vec<(String, String)> = {
             let state = self.framework.state();
             // "Unknown" of a task that is just being launched would only confuse.
@@ -400,7 +400,7 @@ impl Lane {
     }
 
     /// Reads some tasks, at whoever leads or at one certain master.
-    async fn read(&self, draw: &mut Draw) {
+    async fn read(&self, draw: &mut Random) {
         let at = reads::draw_master(&self.framework.world.masters, draw);
         let mut tasks: Vec<String> = {
             let state = self.framework.state();
@@ -461,7 +461,7 @@ fn give_executor(task: &mut TaskInfo, share: bool) {
 }
 
 /// How long a task lives: a command, and whether it waits for a kill.
-fn life(draw: &mut Draw, world: &World) -> (String, bool) {
+fn life(draw: &mut Random, world: &World) -> (String, bool) {
     let sleep = |duration: Duration| format!("sleep {}.{:03}", duration.as_secs(), duration.subsec_millis());
     match draw.weighted(&[45, 25, 25, 5]) {
         0 => (

@@ -4,7 +4,7 @@
 use proto::v1::Environment;
 use proto::v1::environment::Variable;
 
-use crate::workload::draw::Draw;
+use crate::random::Random;
 
 /// Bytes of a variable at most: no program is started with a longer one.
 const VARIABLE_BYTES_MAX: usize = 100_000;
@@ -19,7 +19,7 @@ const SIZES: [(usize, usize, usize); 4] = [
 
 /// The settings of a task, as variables of its environment; `None` for most.
 pub(super) fn of(seed: u64, task: &str) -> Option<Environment> {
-    let mut draw = Draw::new(seed, task);
+    let mut draw = Random::named(seed, task);
     let (_, from, to) = SIZES[draw.weighted(&SIZES.map(|(weight, _, _)| weight))];
     let bytes = from + draw.below(to - from);
     let lengths = (0..bytes).step_by(VARIABLE_BYTES_MAX);

@@ -9,8 +9,8 @@ use zk_client::{ANY_VERSION, Acl, Code, Connection, Error, Incoming, Mode, Reque
 use super::ZkOptions;
 use crate::history::Micros;
 use crate::history::zookeeper::Observation;
+use crate::random::Random;
 use crate::workload::World;
-use crate::workload::draw::Draw;
 use crate::workload::scribe::Scribe;
 
 const RECONNECT_BACKOFF: Duration = Duration::from_millis(100);
@@ -24,7 +24,7 @@ pub(super) struct Client {
     pub(super) name: String,
     pub(super) world: World,
     pub(super) scribe: Scribe,
-    pub(super) draw: Draw,
+    pub(super) draw: Random,
     /// The server of the latest connection.
     pub(super) server: String,
     pub(super) session: Session,
@@ -51,7 +51,7 @@ pub(super) fn touch(path: &str) -> Request<'_> {
 impl Client {
     pub(super) fn new(name: String, directory: &str, world: &World, options: &ZkOptions, scribe: &Scribe) -> Client {
         Client {
-            draw: Draw::new(world.seed, &name),
+            draw: Random::named(world.seed, &name),
             name,
             world: world.clone(),
             scribe: scribe.clone(),

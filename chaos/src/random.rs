@@ -1,28 +1,37 @@
-//! What is drawn by lot: a small generator whose seed decides every choice of a workload.
-//!
-//! Must never be seeded from anything but the run's seed, and must never serve where the real thing is asked for.
+//! The seeded generator behind every choice of a chaos run or a simulation. It is predictable, so no secret may come from it.
 
 use std::time::Duration;
 
 use rand_xoshiro::SplitMix64;
 use rand_xoshiro::rand_core::{RngCore, SeedableRng};
 
-/// splitmix64 (Steele, Lea, Flood 2014): the same draws for the same seed and name.
+/// SplitMix64 (Steele, Lea, Flood 2014).
 #[derive(Clone, Debug)]
-pub(crate) struct Draw(SplitMix64);
+pub struct Random(SplitMix64);
 
-impl Draw {
+impl Random {
+    /// The same seed gives the same numbers.
+    pub fn new(seed: u64) -> Self {
+        Random(SplitMix64::seed_from_u64(seed))
+    }
+
     /// A generator of its own for each `name`, so that one client's draws do not depend on how often others drew.
-    pub(crate) fn new(seed: u64, name: &str) -> Self {
+    pub(crate) fn named(seed: u64, name: &str) -> Self {
         // FNV-1a of the name, over the seed.
         let mut state = seed ^ 0xcbf2_9ce4_8422_2325;
         for byte in name.bytes() {
             state = (state ^ u64::from(byte)).wrapping_mul(0x0000_0100_0000_01b3);
         }
-        Draw(SplitMix64::seed_from_u64(state))
+        Random::new(state)
     }
 
-    pub(crate) fn next_u64(&mut self) -> u64 {
+    /// A generator for a part of the run, so that parts do not take each other's numbers.
+    pub(crate) fn split(&mut self) -> Self {
+        Random::new(self.next_u64())
+    }
+
+    /// The next 64 bits.
+    pub fn next_u64(&mut self) -> u64 {
         self.0.next_u64()
     }
 
@@ -32,9 +41,18 @@ impl Draw {
         usize::try_from(self.next_u64() % bound).unwrap_or(0)
     }
 
+    /// From `least` to `most`, both included.
+    pub fn between(&mut self, least: u64, most: u64) -> u64 {
+        least + self.next_u64() % (most - least + 1)
+    }
+
     /// True `percent` times in a hundred.
-    pub(crate) fn percent(&mut self, percent: usize) -> bool {
+    pub fn percent(&mut self, percent: usize) -> bool {
         self.below(100) < percent
+    }
+
+    pub(crate) fn coin(&mut self) -> bool {
+        self.next_u64() & 1 == 1
     }
 
     /// At least `from` and below `to`, to the millisecond.
@@ -46,6 +64,25 @@ impl Draw {
     /// One of them; `None` of none.
     pub(crate) fn pick<'a, T>(&mut self, from: &'a [T]) -> Option<&'a T> {
         from.get(self.below(from.len()))
+    }
+
+    /// The same where there must be one.
+    pub fn one_of<'a, T>(&mut self, from: &'a [T]) -> &'a T {
+        &from[self.below(from.len())]
+    }
+
+    /// Fisher and Yates.
+    pub(crate) fn shuffle<T>(&mut self, items: &mut [T]) {
+        for last in (1..items.len()).rev() {
+            items.swap(last, self.below(last + 1));
+        }
+    }
+
+    /// Overwrites `bytes`.
+    pub fn fill(&mut self, bytes: &mut [u8]) {
+        for chunk in bytes.chunks_mut(8) {
+            chunk.copy_from_slice(&self.next_u64().to_le_bytes()[..chunk.len()]);
+        }
     }
 
     /// The index of a weight, each as likely as it is heavy.
@@ -68,13 +105,13 @@ mod tests {
     #[test]
     fn one_seed_and_name_give_one_sequence_and_bounds_hold() {
         let sequence = |seed, name| {
-            let mut draw = Draw::new(seed, name);
+            let mut draw = Random::named(seed, name);
             (0..8).map(|_| draw.next_u64()).collect::<Vec<_>>()
         };
         assert_eq!(sequence(1, "a"), sequence(1, "a"));
         assert_ne!(sequence(1, "a"), sequence(1, "b"));
         assert_ne!(sequence(1, "a"), sequence(2, "a"));
-        let mut draw = Draw::new(3, "bounds");
+        let mut draw = Random::named(3, "bounds");
         assert!((0..1000).all(|_| draw.below(7) < 7 && draw.weighted(&[0, 3, 0, 2]) % 2 == 1));
         assert_eq!(draw.pick::<u8>(&[]), None);
         let (from, to) = (Duration::from_millis(5), Duration::from_millis(9));
