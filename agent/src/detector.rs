@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use client::{Encoding, LeaderFinder, MasterList, Operator};
 use libprocess::Upid;
-use master_core::decide::TaskDigest;
+use master_common::TaskDigest;
 use seams::Seams;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep};

@@ -2,7 +2,7 @@
 
 use std::str::FromStr;
 
-use master_core::resources::{ResourceError, Resources};
+use master_common::resources::{ResourceError, Resources};
 use proto::v1::{AgentInfo, Attribute, Resource};
 
 use crate::config::ConfigError;

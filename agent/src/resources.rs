@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 
-use master_core::resources::{Resources, flag_items, parse_flag_items, parse_ranges};
+use master_common::resources::{Resources, flag_items, parse_flag_items, parse_ranges};
 use proto::ext::resource;
 use proto::v1::resource::disk_info::source;
 use proto::v1::resource::{ReservationInfo, reservation_info};

@@ -12,7 +12,7 @@ use std::time::Duration;
 use client::{CallOutcome, MasterList, Notice, Notices, Scheduler, SchedulerConfig, SchedulerConfigError};
 use command_framework::durable_framework;
 use hdrhistogram::Histogram;
-use master_core::resources::Resources;
+use master_common::resources::Resources;
 use proto::v1::{CommandInfo, Filters, Offer, TaskId, TaskInfo, TaskState, TaskStatus};
 use seams::Seams;
 use tokio::sync::{Mutex as AsyncMutex, mpsc};

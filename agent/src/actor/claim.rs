@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use master_core::decide::Claim;
+use master_common::claim;
 use prost::Message as _;
 use recurring::{Recurring, RecurringBy};
 use tokio::time::Instant;
@@ -41,7 +41,7 @@ impl Claimant {
         if book.agent_id().is_some() {
             body.extend(self.identity.claim().encode_to_vec());
             if self.identity.is_foreign() && book.live_processes().is_empty() {
-                name = Claim::MESSAGE;
+                name = claim::MESSAGE;
                 self.unanswered += 1;
             }
         }

@@ -5,7 +5,7 @@
 use std::time::Duration;
 
 use libprocess::{Message, Token};
-use master_core::decide::Claim;
+use master_common::claim;
 use proto::internal::{
     AcknowledgeOperationStatusMessage, ApplyOperationMessage, CheckpointResourcesMessage,
     DatedShutdownFrameworkMessage, DrainSlaveMessage, FrameworkToExecutorMessage, KillTaskMessage,
@@ -114,7 +114,7 @@ impl Actor {
                     }
                 }
             }
-            master_core::decide::TaskDigest::MISMATCH => {
+            master_common::TaskDigest::MISMATCH => {
                 if let (Some(leader), Some(registration)) = (&mut self.leader, &mut self.registration) {
                     leader.digest_attempts = 0;
                     registration.put_off(Instant::now());
@@ -125,7 +125,7 @@ impl Actor {
                     registration.put_off(Instant::now());
                 }
             }
-            Claim::DEFERRED => self.claim_deferred(&String::from_utf8_lossy(&message.body)),
+            claim::DEFERRED => self.claim_deferred(&String::from_utf8_lossy(&message.body)),
             from_master::RUN_TASK => {
                 if let Some(run) = decode::<RunTaskMessage>(message).filter(|_| self.ends_by.is_none()) {
                     self.book.run_task(run);
@@ -224,7 +224,7 @@ impl Actor {
     /// The master wants this agent to end, with everything on it.
     fn shut_down(&mut self, message: &Message) {
         let reason = decode::<ShutdownMessage>(message).and_then(|shutdown| shutdown.message);
-        if let Some(refusal) = reason.as_ref().filter(|it| it.ends_with(Claim::REFUSAL)) {
+        if let Some(refusal) = reason.as_ref().filter(|it| it.ends_with(claim::REFUSAL)) {
             return self.claim_refused(refusal);
         }
         tracing::warn!(

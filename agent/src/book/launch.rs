@@ -2,8 +2,8 @@
 //!
 //! Where an unmodified agent would abort on a malformed launch, this one refuses it with a status.
 
-use master_core::resources::upgrade_resource;
-use master_core::secrets::{forget_in_command, forget_in_container};
+use master_common::resources::upgrade_resource;
+use master_common::secrets::{forget_in_command, forget_in_container};
 use planted::AgentBug;
 use proto::internal::{ResourceVersionUuid, RunTaskGroupMessage, RunTaskMessage};
 use proto::v1::executor_info::Type as ExecutorType;

@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use bytes::Bytes;
-use master_core::resources::{Conversion, Resources, upgrade_resource};
+use master_common::resources::{Conversion, Resources, upgrade_resource};
 use planted::AgentBug;
 use proto::internal::{AcknowledgeOperationStatusMessage, ApplyOperationMessage, UpdateOperationStatusMessage};
 use proto::v1::{OperationState, OperationStatus, Resource, Uuid};

@@ -1,6 +1,6 @@
 //! What the agent tells a master about itself: registration, reregistration, totals; and reconciliation.
 
-use master_core::decide::TaskDigest;
+use master_common::TaskDigest;
 use proto::internal::archive;
 use proto::internal::update_slave_message::{Operations, ResourceProviders};
 use proto::internal::{

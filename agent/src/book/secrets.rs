@@ -1,6 +1,6 @@
 //! Forgets the values of secrets once nobody needs them: records, reports to masters and answers to operators never have them.
 
-use master_core::secrets::{forget_in_command, forget_in_container};
+use master_common::secrets::{forget_in_command, forget_in_container};
 use proto::v1::TaskInfo;
 
 /// Everything secret in a task that the agent runs itself. Its process has been told.

@@ -8,7 +8,7 @@ mod start;
 use std::net::SocketAddrV4;
 use std::path::PathBuf;
 
-use master_core::decide::Claim;
+use master_common::claim;
 use proto::v1::AgentInfo;
 
 use crate::config::AgentConfig;
@@ -109,8 +109,8 @@ impl Identity {
         is_other && self.has_new_address() != Some(false)
     }
 
-    pub(crate) fn claim(&self) -> Claim {
-        Claim::new(self.is_original(), self.record.versions.clone())
+    pub(crate) fn claim(&self) -> claim::Fields {
+        claim::Fields::new(self.is_original(), self.record.versions.clone())
     }
 
     /// Stores the resource version of this process. Must precede its first registration, and the new boot id.

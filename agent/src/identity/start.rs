@@ -2,7 +2,7 @@
 
 use std::net::Ipv4Addr;
 
-use master_core::resources::{Resources, thousandths_to_f64};
+use master_common::resources::{Resources, thousandths_to_f64};
 use proto::v1::{AgentInfo, Resource};
 
 use super::{Identity, Machine};

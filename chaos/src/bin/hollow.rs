@@ -7,7 +7,7 @@ use anyhow::Context;
 use chaos::hollow::{Fleet, FleetConfig, Snapshot};
 use clap::Parser;
 use client::MasterList;
-use master_core::resources::Resources;
+use master_common::resources::Resources;
 use seams::Seams;
 use tokio::time::{Instant, interval};
 

@@ -8,7 +8,7 @@ use anyhow::bail;
 use chaos::launcher::{LaunchCounts, Launcher, LauncherConfig};
 use clap::Parser;
 use client::MasterList;
-use master_core::resources::Resources;
+use master_common::resources::Resources;
 use seams::Seams;
 use tokio::time::{Instant, interval};
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use master_core::resources::{Conversion, Descriptions, Resources};
+use master_common::resources::{Conversion, Descriptions, Resources};
 use proto::internal::{AcknowledgeOperationStatusMessage, ApplyOperationMessage, UpdateOperationStatusMessage};
 use proto::v1::{AgentInfo, OperationState, OperationStatus, Resource, Uuid};
 
@@ -74,7 +74,7 @@ impl Operations {
     }
 
     fn converted(&self, info: &AgentInfo, message: &ApplyOperationMessage) -> Result<Vec<Resource>, String> {
-        let text = |error: master_core::resources::ResourceError| error.to_string();
+        let text = |error: master_common::resources::ResourceError| error.to_string();
         let mut total = Resources::agent_total(&info.resources, &self.checkpointed).map_err(text)?;
         let conversions = Conversion::of(&message.operation_info).map_err(text)?;
         let conversions: Vec<Conversion> = conversions.iter().map(Conversion::unallocated).collect();

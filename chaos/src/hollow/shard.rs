@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use libprocess::{Exited, HttpRequest, HttpResponse, Links, Message, Service, Upid};
-use master_core::decide::TaskDigest;
+use master_common::TaskDigest;
 use proto::v1::AgentInfo;
 use seams::{PeekAndUpdate, Seams};
 use tokio::sync::{mpsc, watch};

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use anyhow::{Context, Result};
-use master_core::resources::Resources;
+use master_common::resources::Resources;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 

@@ -7,7 +7,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use master_core::resources::Resources;
+use master_common::resources::Resources;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 

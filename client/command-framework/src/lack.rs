@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use master_core::resources::{Resources, format_number, thousandths_to_f64};
+use master_common::resources::{Resources, format_number, thousandths_to_f64};
 
 use super::spec::{TaskSpec, with_reservations};
 

@@ -13,7 +13,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
 use client::{CallOutcome, MasterList, Notice, Notices, Scheduler, SchedulerConfig, SchedulerConfigError};
-use master_core::resources::Resources;
+use master_common::resources::Resources;
 use proto::v1::framework_info::capability::Type as Capability;
 use proto::v1::scheduler::Event;
 use proto::v1::{AgentId, DomainInfo, Filters, FrameworkInfo, Offer, TaskId, TaskState, TaskStatus, framework_info};

@@ -3,7 +3,7 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-use master_core::resources::{Entry, Resources};
+use master_common::resources::{Entry, Resources};
 use proto::ext::resource::ranges;
 use proto::v1::environment::Variable;
 use proto::v1::resource::ReservationInfo;

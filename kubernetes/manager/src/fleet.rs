@@ -6,7 +6,7 @@ use std::net::SocketAddrV4;
 use anyhow::{Context, Result, anyhow};
 use client::{Operator, OperatorError};
 use kubernetes_api::{NodesConfig, Spec};
-use master_core::resources::is_strict_subrole;
+use master_common::resources::is_strict_subrole;
 use proto::ext::resource::scalar;
 use proto::v1::master::Call;
 use proto::v1::master::call::{self, Type};

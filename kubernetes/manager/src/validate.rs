@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::{Result, anyhow, bail, ensure};
 use kubernetes_api::{Spec, User, is_label};
-use master_core::resources::{is_strict_subrole, role_syntax};
+use master_common::resources::{is_strict_subrole, role_syntax};
 use serde::Deserialize;
 
 use crate::fleet::rounded;

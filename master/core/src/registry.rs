@@ -65,8 +65,9 @@ pub use framework::{CompletedFramework, Framework};
 pub use history::History;
 pub use leaderships::{Comeback, LEADERSHIPS_MAX, LeadershipRecord, Recovery};
 pub use maintenance::{Machine, MachineName};
+pub use master_common::provider_of;
 pub use operation::{Operation, Settlement};
-pub use provider::{Provider, is_disk_operation, provider_of};
+pub use provider::{Provider, is_disk_operation};
 pub use quota::{Amounts, Quota, Weight, amounts_text};
 #[cfg(debug_assertions)]
 pub use rehearsal::Rehearsal;

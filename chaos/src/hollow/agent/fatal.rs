@@ -5,9 +5,9 @@
 
 use std::collections::BTreeSet;
 
-use master_core::allocator::framework_roles;
-use master_core::registry::provider_of;
-use master_core::resources::Resources;
+use master_common::framework_roles;
+use master_common::provider_of;
+use master_common::resources::Resources;
 use proto::internal::{
     ApplyOperationMessage, CheckpointResourcesMessage, ReconcileOperationsMessage, ResourceVersionUuid,
     StatusUpdateAcknowledgementMessage,

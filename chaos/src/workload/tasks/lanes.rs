@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use client::CallOutcome;
-use master_core::resources::Resources;
+use master_common::resources::Resources;
 use proto::v1::{
     AgentId, CommandInfo, ExecutorId, ExecutorInfo, Filters, FrameworkId, Offer, TaskGroupInfo, TaskId, TaskInfo,
     executor_info,

@@ -1,5 +1,6 @@
 //! What the allocator has to know about agents and frameworks, taken from their wire descriptions.
 
+use master_common::framework_roles;
 use proto::v1::scheduler::offer_constraints::RoleConstraints;
 use proto::v1::scheduler::{self};
 use proto::v1::{self, agent_info, framework_info};
@@ -165,20 +166,5 @@ impl FrameworkFacts {
             min_allocatable: min_allocatable.collect(),
             constraints: constraints.map(|all| all.role_constraints.clone()).unwrap_or_default(),
         }
-    }
-}
-
-/// The roles a framework is subscribed to: `roles` with MULTI_ROLE, otherwise `role`, which is `*` by default.
-#[allow(deprecated)]
-pub fn framework_roles(info: &v1::FrameworkInfo) -> Vec<&str> {
-    let multi_role = framework_info::capability::Type::MultiRole;
-    if info
-        .capabilities
-        .iter()
-        .any(|capability| capability.r#type() == multi_role)
-    {
-        info.roles.iter().map(String::as_str).collect()
-    } else {
-        vec![info.role.as_deref().unwrap_or("*")]
     }
 }

@@ -36,8 +36,9 @@ mod tests;
 pub use constraints::excluded_agents;
 pub use eligibility::Obstacle;
 pub use explain::{Declined, Demand, EXPLAINED_FRAMEWORKS_MAX, Explained, Finding, Shortage};
-pub use facts::{AgentFacts, FrameworkFacts, MinAllocatable, framework_roles};
+pub use facts::{AgentFacts, FrameworkFacts, MinAllocatable};
 pub use filters::{DEFAULT_REFUSE_SECONDS, MAX_REFUSE_SECONDS, MICROS_PER_SECOND, refuse_duration};
+pub use master_common::framework_roles;
 pub use role_tree::DEFAULT_WEIGHT;
 pub use statistics::RoleStatistics;
 

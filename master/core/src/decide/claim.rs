@@ -3,7 +3,10 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use prost::Message;
+use bytes::{Buf, BufMut};
+use master_common::claim;
+use prost::encoding::{DecodeContext, WireType};
+use prost::{DecodeError, Message};
 use proto::v1::TaskState;
 
 use super::Report;
@@ -11,14 +14,32 @@ use super::reregistration::{is_elsewhere, names, names_in_report};
 use crate::ids::AgentId;
 use crate::registry::{AgentRecord, Registry, Task};
 
-/// Fields that our agent appends to a `ReregisterSlaveMessage`. Masters up to 0.5.0 and Apache's skip them.
-#[derive(Clone, PartialEq, Message)]
-pub struct Claim {
-    /// Absent in the reports of Apache's agents, and of ours up to 0.5.0.
-    #[prost(bool, optional, tag = "1003")]
-    is_same_machine: Option<bool>,
-    #[prost(bytes = "vec", repeated, tag = "1004")]
-    versions: Vec<Vec<u8>>,
+/// What an agent says about its machine and its work directory.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct Claim(claim::Fields);
+
+impl Message for Claim {
+    fn encode_raw(&self, out: &mut impl BufMut) {
+        self.0.encode_raw(out);
+    }
+
+    fn merge_field(
+        &mut self,
+        tag: u32,
+        wire_type: WireType,
+        input: &mut impl Buf,
+        context: DecodeContext,
+    ) -> Result<(), DecodeError> {
+        self.0.merge_field(tag, wire_type, input, context)
+    }
+
+    fn encoded_len(&self) -> usize {
+        self.0.encoded_len()
+    }
+
+    fn clear(&mut self) {
+        self.0.clear();
+    }
 }
 
 /// The result of comparing a report from another address with the registry.
@@ -36,20 +57,21 @@ pub enum Evidence {
 }
 
 impl Claim {
-    /// The name of a `ReregisterSlaveMessage` from another machine. A master that would give the id to a clone drops it.
-    pub const MESSAGE: &str = "mesoraft.ReregisterFromOtherMachine";
-    /// The name of the response that asks for a retry. Its body is the reason, as text.
-    pub const DEFERRED: &str = "mesoraft.ReregistrationDeferred";
-    /// The end of the `ShutdownMessage` to a copy, which begins with `Agent ID `. Earlier masters send the same text.
-    pub const REFUSAL: &str = "two machines cannot share an agent's work directory, remove 'meta' from the copy";
+    /// See [`claim::MESSAGE`].
+    pub const MESSAGE: &str = claim::MESSAGE;
+    /// See [`claim::DEFERRED`].
+    pub const DEFERRED: &str = claim::DEFERRED;
+    /// See [`claim::REFUSAL`].
+    pub const REFUSAL: &str = claim::REFUSAL;
 
-    /// `versions` are the resource versions of the last agent process that registered from this work directory, and of
-    /// all later ones. It is empty if any is unknown.
+    /// See [`claim::Fields`].
     pub fn new(is_same_machine: bool, versions: Vec<Vec<u8>>) -> Claim {
-        Claim {
-            is_same_machine: Some(is_same_machine),
-            versions,
-        }
+        Claim(claim::Fields::new(is_same_machine, versions))
+    }
+
+    /// False if the agent does not say.
+    pub fn is_same_machine(&self) -> bool {
+        self.0.is_same_machine()
     }
 
     /// Assesses a report that `pid` has sent as `name` with this `body`. `None` if there is nothing to decide, usually
@@ -111,8 +133,8 @@ impl Claim {
 
     /// Whether the last process that registered was not started from the sender's work directory.
     fn lacks_version(&self, record: &AgentRecord) -> bool {
-        let is_unknown = |version: [u8; 16]| !self.versions.iter().any(|known| *known == version);
-        !self.versions.is_empty() && record.resource_version.is_some_and(is_unknown)
+        let is_unknown = |version: [u8; 16]| !self.0.versions.iter().any(|known| *known == version);
+        !self.0.versions.is_empty() && record.resource_version.is_some_and(is_unknown)
     }
 }
 

@@ -2,7 +2,6 @@
 
 mod agent_update;
 mod claim;
-mod digest;
 mod facts;
 mod reconcile;
 mod registration;
@@ -13,8 +12,8 @@ mod tests;
 
 pub use agent_update::agent_update;
 pub use claim::{Claim, Evidence};
-pub use digest::TaskDigest;
 pub use facts::{facts_of_registration, facts_of_reregistration};
+pub use master_common::TaskDigest;
 pub use reconcile::{Awaited, reconcile_explicit, reconcile_implicit};
 pub use registration::{Registration, describes_itself_the_same, registration};
 pub use report::Report;

@@ -9,7 +9,7 @@ use proto::limits::{Lease, Rejection};
 use proto::v1;
 use proto::wire::{self, DecodeError, Field, Value, fields};
 
-use super::digest::TaskDigest;
+use super::TaskDigest;
 use super::reregistration::{Reregistration, decide, names, names_in_report};
 use crate::ids::AgentId;
 use crate::prefetch::{ends, prefetched};

@@ -5,8 +5,9 @@
 
 use std::sync::Arc;
 
+use master_common::{first_resource, provider_of};
+use proto::v1::ResourceProviderInfo;
 use proto::v1::offer::{self, operation::Type};
-use proto::v1::{Resource, ResourceProviderInfo};
 use serde::{Deserialize, Serialize};
 
 use super::store::decode_resources;
@@ -37,26 +38,6 @@ impl Provider {
     pub fn resources(&self, agent: &Agent) -> Resources {
         agent.total.filter(|entry| entry.kind().provider() == Some(&self.id))
     }
-}
-
-/// The first resource of an operation other than a launch. An Apache Mesos agent finds the provider by the same one.
-fn first_resource(operation: &offer::Operation) -> Option<&Resource> {
-    match operation.r#type() {
-        Type::Reserve => operation.reserve.as_ref()?.resources.first(),
-        Type::Unreserve => operation.unreserve.as_ref()?.resources.first(),
-        Type::Create => operation.create.as_ref()?.volumes.first(),
-        Type::Destroy => operation.destroy.as_ref()?.volumes.first(),
-        Type::GrowVolume => Some(&operation.grow_volume.as_ref()?.volume),
-        Type::ShrinkVolume => Some(&operation.shrink_volume.as_ref()?.volume),
-        Type::CreateDisk => Some(&operation.create_disk.as_ref()?.source),
-        Type::DestroyDisk => Some(&operation.destroy_disk.as_ref()?.source),
-        Type::Launch | Type::LaunchGroup | Type::Unknown => None,
-    }
-}
-
-/// The provider that carries an operation out; `None`: the agent itself.
-pub fn provider_of(operation: &offer::Operation) -> Option<&str> {
-    Some(&first_resource(operation)?.provider_id.as_ref()?.value)
 }
 
 /// CREATE_DISK or DESTROY_DISK, whose result is known only when the provider reports it.

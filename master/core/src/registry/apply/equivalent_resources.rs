@@ -31,7 +31,7 @@ impl Registry {
     pub(super) fn translate_recorded(&mut self, changes: &mut Changes) {
         let reserved = self
             .agents()
-            .filter(|agent| agent.used.iter().any(|entry| entry.kind().detail.is_some()));
+            .filter(|agent| agent.used.iter().any(|entry| !entry.kind().is_plain()));
         for agent in reserved.cloned().collect::<Vec<_>>() {
             let descriptions = Descriptions::of(&agent.total);
             if descriptions.translate(&agent.used).is_none() {

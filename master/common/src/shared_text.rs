@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use serde::{Deserializer, de};
 
-pub(crate) fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Arc<str>, D::Error> {
+pub fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Arc<str>, D::Error> {
     struct Text;
     impl de::Visitor<'_> for Text {
         type Value = Arc<str>;
@@ -20,7 +20,7 @@ pub(crate) fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<
 }
 
 /// The same for an optional text.
-pub(crate) mod option {
+pub mod option {
     use super::{Arc, Deserializer};
     use serde::Deserialize;
 
@@ -28,7 +28,7 @@ pub(crate) mod option {
     #[serde(transparent)]
     struct Text(#[serde(deserialize_with = "super::deserialize")] Arc<str>);
 
-    pub(crate) fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Arc<str>>, D::Error> {
+    pub fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Arc<str>>, D::Error> {
         Ok(Option::<Text>::deserialize(deserializer)?.map(|text| text.0))
     }
 }

@@ -36,7 +36,8 @@ impl TaskDigest {
         Self::MESSAGE
     }
 
-    pub(super) fn of_report(report: &[u8]) -> Option<Self> {
+    /// The digest that [`TaskDigest::seal`] has added to a report.
+    pub fn of_report(report: &[u8]) -> Option<Self> {
         let field = fields(report)
             .map_while(Result::ok)
             .find(|field| field.number == FIELD)?;

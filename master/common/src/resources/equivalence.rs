@@ -128,7 +128,7 @@ fn identity(kind: &Kind, detail: &Arc<Detail>) -> (Name, Detail) {
 }
 
 /// Whether both have the same principal and labels.
-pub(crate) fn same_reservation(a: &v1::resource::ReservationInfo, b: &v1::resource::ReservationInfo) -> bool {
+pub fn same_reservation(a: &v1::resource::ReservationInfo, b: &v1::resource::ReservationInfo) -> bool {
     let [ours, theirs] = [a, b].map(|it| sorted_labels(it.labels.clone().unwrap_or_default()));
     a.principal() == b.principal() && ours == theirs
 }

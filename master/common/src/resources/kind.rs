@@ -161,8 +161,14 @@ impl Kind {
         self.name.as_str()
     }
 
+    /// Whether it has only a name and an allocation: no reservation, disk, provider or flag.
+    pub fn is_plain(&self) -> bool {
+        self.detail.is_none()
+    }
+
     /// The same, allocated to nobody.
-    pub(crate) fn unallocated(&self) -> Kind {
+    #[must_use]
+    pub fn unallocated(&self) -> Kind {
         Kind {
             name: self.name.clone(),
             allocation: None,

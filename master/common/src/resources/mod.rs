@@ -24,8 +24,7 @@ use std::sync::Arc;
 pub use conversion::{Conversion, volume_fits};
 pub use convert::{downgrade_resource, upgrade_resource};
 pub use display::{WireText, format_number};
-pub use equivalence::Descriptions;
-pub(crate) use equivalence::same_reservation;
+pub use equivalence::{Descriptions, same_reservation};
 pub use flag::{flag_items, parse_flag_items, parse_ranges};
 pub use kind::{Kind, Name, Reservation};
 
@@ -61,7 +60,8 @@ impl Entry {
     }
 
     /// Like [`Entry::scalar`], but each member of a range or a set counts as one unit.
-    pub(crate) fn quantity(&self) -> i64 {
+    #[inline]
+    pub fn quantity(&self) -> i64 {
         let count = match &self.value {
             Value::Ranges(ranges) => ranges.count(),
             Value::Set(items) => items.len() as u64,
@@ -179,7 +179,7 @@ impl Resources {
     }
 
     /// Adds what nobody else can have at the same time, allocated to nobody.
-    pub(crate) fn add_exclusive(&mut self, other: &Resources) {
+    pub fn add_exclusive(&mut self, other: &Resources) {
         for entry in other.entries.iter().filter(|entry| !entry.kind.is_shared()) {
             self.add_entry(&Entry {
                 kind: entry.kind.unallocated(),
@@ -236,7 +236,7 @@ impl Resources {
     }
 
     /// The amount of the same kind and type as `entry`.
-    pub(crate) fn value_like(&self, entry: &Entry) -> Option<&Value> {
+    pub fn value_like(&self, entry: &Entry) -> Option<&Value> {
         self.position(entry.key()).ok().map(|index| &self.entries[index].value)
     }
 
@@ -250,7 +250,8 @@ impl Resources {
     }
 
     /// The sum over [`Entry::quantity`] for this name.
-    pub(crate) fn quantity(&self, name: &str) -> i64 {
+    #[inline]
+    pub fn quantity(&self, name: &str) -> i64 {
         let is_meant = Name::test(name);
         let named = self.entries.iter().filter(|entry| is_meant(&entry.kind.name));
         named.map(Entry::quantity).fold(0, i64::saturating_add)

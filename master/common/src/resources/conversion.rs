@@ -129,7 +129,7 @@ impl Resources {
     }
 
     /// The same resources without reservations.
-    pub(crate) fn unreserved(&self) -> Resources {
+    pub fn unreserved(&self) -> Resources {
         self.map_kinds(|kind| change_detail(kind, |detail| detail.reservations.clear()))
     }
 
