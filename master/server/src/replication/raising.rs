@@ -168,11 +168,9 @@ pub(crate) async fn raise_new_cluster(context: &Context, term: u64, needed: u32)
                     reason: format!("cannot store the hold on the cluster version: {error}"),
                 })?;
             }
-            // A hold does not apply to a cluster without a past.
-            let limit = if backup_holds.is_some_and(|holds| holds || is_held) {
-                needed
-            } else {
-                u32::MAX
+            let limit = match keeps_version(backup_holds, registry.restoration().is_some(), is_held) {
+                true => needed,
+                false => u32::MAX,
             };
             if let Some(kind) = raise(registry, &survey, limit) {
                 context.log.propose(entry(context, kind)).await?;
@@ -191,6 +189,13 @@ pub(crate) async fn raise_new_cluster(context: &Context, term: u64, needed: u32)
     }
 }
 
+/// A hold does not apply to a cluster without a past. `backup_holds` is `None` unless this master has a snapshot to restore,
+/// which it does not need if an earlier leader has appended all parts.
+fn keeps_version(backup_holds: Option<bool>, has_restored_parts: bool, is_held: bool) -> bool {
+    let has_past = backup_holds.is_some() || has_restored_parts;
+    backup_holds == Some(true) || (has_past && is_held)
+}
+
 fn warn_of_lagging_members(survey: &Survey, needed: u32) {
     let lagging = (survey.members.iter()).filter(|(_, it)| it.as_ref().is_none_or(|it| it.version < needed));
     let members = Vec::from_iter(lagging.map(|(id, _)| id));
@@ -199,4 +204,16 @@ fn warn_of_lagging_members(survey: &Survey, needed: u32) {
         needed,
         "--initial_state waits until these members respond and support its cluster version"
     );
+}
+
+#[cfg(test)]
+mod tests {
+    use super::keeps_version;
+
+    #[test]
+    fn a_hold_applies_to_a_restore_that_a_leader_finishes_without_the_file() {
+        assert!(keeps_version(None, true, true));
+        assert!(!keeps_version(None, true, false));
+        assert!(!keeps_version(None, false, true), "a new cluster has no past");
+    }
 }
