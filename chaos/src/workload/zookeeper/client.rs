@@ -34,6 +34,8 @@ pub(super) struct Client {
     pub(super) is_subscribed: bool,
     /// The version of the node named after this client, if all writes with an unknown outcome were applied once.
     pub(super) own_version_max: i32,
+    /// The highest such version at the end of a session. After a restore, the next session may be in any earlier cluster.
+    own_version_peak: i32,
     directory: String,
     options: ZkOptions,
     connection: Option<Connection>,
@@ -61,6 +63,7 @@ impl Client {
             child_watches: BTreeSet::new(),
             is_subscribed: false,
             own_version_max: 0,
+            own_version_peak: 0,
             directory: directory.to_owned(),
             options: options.clone(),
             connection: None,
@@ -150,6 +153,8 @@ impl Client {
     pub(super) fn forget_session(&mut self) {
         self.disconnect();
         self.session = Session::new(self.options.session_timeout);
+        self.own_version_peak = self.own_version_peak.max(self.own_version_max);
+        self.own_version_max = self.own_version_peak;
         self.data_watches.clear();
         self.child_watches.clear();
     }
