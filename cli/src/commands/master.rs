@@ -10,6 +10,7 @@ mod repair;
 mod store;
 
 use std::collections::BTreeMap;
+use std::mem::ManuallyDrop;
 use std::net::{Ipv4Addr, SocketAddrV4};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -245,15 +246,16 @@ struct FleetFlags {
 /// Runs the replica until SIGTERM or SIGINT (it hands leadership over and exits with 0) or a fatal error.
 pub(crate) fn main(args: Args, notes: &[String], warnings: Vec<String>) -> anyhow::Result<ExitCode> {
     repair::restore_process_name();
-    let log_runtime = threads("replicated-log", LOG_THREADS)?;
+    // The runtimes end with the process. Their tasks share timers, and polling a timer of a stopped runtime panics.
+    let log_runtime = ManuallyDrop::new(threads("replicated-log", LOG_THREADS)?);
     let log_threads = log_runtime.handle().clone();
     let detection_runtime = match args.detection.zk_port {
-        Some(_) => Some(threads("detection", DETECTION_THREADS)?),
+        Some(_) => Some(ManuallyDrop::new(threads("detection", DETECTION_THREADS)?)),
         None => None,
     };
     let detection_threads = detection_runtime.as_ref().map(|runtime| runtime.handle().clone());
     let repair = Repair::default();
-    let code = super::run_member(&args.log.clone(), notes, || {
+    let work = super::prepare_member(&args.log.clone(), notes, || {
         // Not `--work_dir` itself, which an agent may share.
         crate::private::keep_state_in(&args.work_dir.join(LOG_DIRECTORY));
         let encryption = args.encryption.clone();
@@ -278,10 +280,7 @@ pub(crate) fn main(args: Args, notes: &[String], warnings: Vec<String>) -> anyho
             serve(config, seams, access, repair.clone()),
         ))
     });
-    log_runtime.shutdown_background();
-    if let Some(runtime) = detection_runtime {
-        runtime.shutdown_background();
-    }
+    let code = work.and_then(|work| ManuallyDrop::new(super::runtime()?).block_on(work));
     if repair.needs_restart() && !matches!(code, Ok(ExitCode::SUCCESS)) {
         crate::huge_pages::restore();
         return Err(repair::restart());

@@ -79,12 +79,21 @@ fn run_member<F>(
 where
     F: Future<Output = anyhow::Result<ExitCode>>,
 {
+    run_to_end(prepare_member(log, notes, prepare)?)
+}
+
+/// What [`run_member`] does before it starts a runtime.
+fn prepare_member<F>(
+    log: &LogFlags,
+    notes: &[String],
+    prepare: impl FnOnce() -> anyhow::Result<F>,
+) -> anyhow::Result<F> {
     logging::start_service(log)?;
     for note in notes {
         tracing::warn!("ignored setting: {note}");
     }
     process::die_with_local()?;
-    run_to_end(prepare()?)
+    prepare()
 }
 
 /// Parses one `name:value` of `--attributes`.
