@@ -267,6 +267,21 @@ impl Cluster {
         lock(&self.programs).get(place).unwrap_or(&self.config.program).clone()
     }
 
+    /// A founder that has moved no longer has the address in `--initial_cluster`.
+    fn is_founder(&self, master: &Master) -> bool {
+        master.place < self.founders.len() && master.node_id() == master.place as u64 + 1
+    }
+
+    /// The Raft address that this member advertises. That of a founder may be a name.
+    pub(crate) fn advertised_address(&self, master: &Master) -> String {
+        let founders = self.named_founders.iter().filter(|_| self.is_founder(master));
+        let prefix = format!("{}=", master.node_id());
+        let named = founders
+            .flat_map(|it| it.split(','))
+            .find_map(|it| it.strip_prefix(&prefix));
+        named.map_or_else(|| master.address.raft.to_string(), str::to_owned)
+    }
+
     /// Starts the master at its place as the member it is: a founder, or one that joins.
     pub(crate) async fn start_master(&self, master: &Master) -> Result<()> {
         self.start_master_with(master, &[]).await
@@ -276,8 +291,7 @@ impl Cluster {
         let node_id = master.node_id();
         let others = self.members().filter(|other| other.place != master.place);
         let others: Vec<SocketAddr> = others.map(|other| other.address.raft).collect();
-        // A founder that has moved no longer has the address in `--initial_cluster`.
-        let entry = match master.place < self.founders.len() && node_id == master.place as u64 + 1 {
+        let entry = match self.is_founder(master) {
             true => self
                 .named_founders
                 .as_deref()

@@ -1,5 +1,6 @@
 //! A master changes its address, and keeps its node id and its data.
 
+use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io;
 use std::path::Path;
@@ -12,7 +13,7 @@ use super::kill::restart;
 use super::members::master;
 use super::{BACK_LIMIT, Begun, FaultError, not_now, whether_leads};
 use crate::random::Random;
-use crate::run::arena::Arena;
+use crate::run::arena::{Arena, RaftStatus};
 
 /// A master moves to a free place, and back, so that the flags of the others stay right for a repair.
 pub(crate) async fn move_master(arena: &Arc<Arena>, mut dice: Random) -> Result<Begun, FaultError> {
@@ -41,17 +42,18 @@ async fn relocate(arena: &Arc<Arena>, from: usize, to: usize) -> Result<(), Faul
     new.take_over(old);
     arena.cluster.set_program(to, &arena.cluster.program(from));
     restart(Arc::clone(arena), vec![to]).await?;
-    let address = new.address.raft.to_string();
+    let address = arena.cluster.advertised_address(new);
+    let mut listed = BTreeMap::new();
     let has_moved = arena.await_statuses(BACK_LIMIT, |statuses| {
-        let mut listed = statuses
-            .iter()
-            .map(|(_, it)| it.voters.get(&node_id).or(it.learners.get(&node_id)));
-        statuses.len() == arena.cluster.members().count() && listed.all(|it| it == Some(&address))
+        let of = |status: &RaftStatus| status.voters.get(&node_id).or(status.learners.get(&node_id)).cloned();
+        listed = statuses.iter().map(|(master, it)| (master.name(), of(it))).collect();
+        listed.len() == arena.cluster.members().count() && listed.values().all(|it| it.as_ref() == Some(&address))
     });
     if has_moved.await {
         return Ok(());
     }
-    let sentence = format!("node {node_id} is not listed at its new address {address} after {BACK_LIMIT:?}");
+    let sentence =
+        format!("node {node_id} is not listed at its new address {address} after {BACK_LIMIT:?}: {listed:?}");
     Err(FaultError::late(arena, sentence, BACK_LIMIT))
 }
 
