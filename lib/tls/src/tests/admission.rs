@@ -127,7 +127,8 @@ async fn an_agent_continues_the_handshake_that_it_has_stopped_waiting_for() {
     let address = proxy.local_addr().unwrap().to_string();
     let hello = async {
         let (stream, _) = proxy.accept().await.unwrap();
-        stream.readable().await.unwrap();
+        // `readable` may return before any byte has arrived.
+        stream.peek(&mut [0]).await.unwrap();
         stream
     };
     let mut stream = tokio::select! {
