@@ -242,9 +242,12 @@ impl IdentityDir {
             .and_then(|it| it.modified())
             .ok()
             .and_then(|at| at.elapsed().ok());
-        // With fewer than three masters, the cluster is probably still being installed.
+        // With fewer than three masters, the cluster is probably still being installed. With an even number, one is probably
+        // about to leave, and `status` would report it as down.
+        let masters = bundle.masters.len().saturating_sub(bundle.names.len());
         if !needs_certificate
-            && bundle.masters.len() >= bundle.names.len() + 3
+            && masters >= 3
+            && masters % 2 == 1
             && self
                 .more_masters
                 .iter()
