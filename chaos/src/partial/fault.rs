@@ -135,10 +135,6 @@ pub struct Fault {
     pub(super) has_failover: bool,
 }
 
-fn pick<T: Copy>(draw: &mut Random, from: &[T]) -> T {
-    from[draw.below(from.len())]
-}
-
 impl Fault {
     /// One that may overlap with other faults, and so has no bound. `settings.seed` decides its victims.
     pub fn overlapping(kind: Kind, leader: usize, settings: &Settings) -> Fault {
@@ -168,25 +164,22 @@ impl Fault {
         let (leader, agent) = (G::Leader(leader), G::Agent(draw.below(settings.agents)));
         let victims = match kind {
             // Only the masters use names.
-            K::FirstNameServer | K::AllNameServers => pick(draw, &[follower, G::Masters]),
-            K::Descriptors | K::Inodes => pick(draw, &[leader, leader, follower, agent, G::Agents]),
-            _ => pick(
-                draw,
-                &[leader, leader, leader, leader, follower, follower, agent, G::Masters],
-            ),
+            K::FirstNameServer | K::AllNameServers => *draw.one_of(&[follower, G::Masters]),
+            K::Descriptors | K::Inodes => *draw.one_of(&[leader, leader, follower, agent, G::Agents]),
+            _ => *draw.one_of(&[leader, leader, leader, leader, follower, follower, agent, G::Masters]),
         };
         let peers = match victims {
             G::Agent(_) => G::Masters,
             // A framework that reaches no master cannot be told from one that has died.
             G::Masters if kind != K::Forgotten => G::Agents,
-            _ => pick(draw, &[G::Masters, G::Agents, G::Framework, G::Clients, G::All]),
+            _ => *draw.one_of(&[G::Masters, G::Agents, G::Framework, G::Clients, G::All]),
         };
         let (is_inbound, port) = match (victims, peers) {
             _ if kind != K::OnePort => (draw.percent(50), 0),
-            (G::Agent(_), _) => pick(draw, &[(true, AGENT_PORT), (false, HTTP_PORT)]),
-            (_, G::Masters) => (draw.percent(50), pick(draw, &[RAFT_PORT, HTTP_PORT])),
-            (_, G::Agents) => pick(draw, &[(true, HTTP_PORT), (false, AGENT_PORT)]),
-            (_, G::All) => (true, pick(draw, &[HTTP_PORT, HTTP_PORT, ZK_PORT])),
+            (G::Agent(_), _) => *draw.one_of(&[(true, AGENT_PORT), (false, HTTP_PORT)]),
+            (_, G::Masters) => (draw.percent(50), *draw.one_of(&[RAFT_PORT, HTTP_PORT])),
+            (_, G::Agents) => *draw.one_of(&[(true, HTTP_PORT), (false, AGENT_PORT)]),
+            (_, G::All) => (true, *draw.one_of(&[HTTP_PORT, HTTP_PORT, ZK_PORT])),
             _ => (true, HTTP_PORT),
         };
         let needs_connections = matches!(kind, K::FirstNameServer | K::AllNameServers);
