@@ -9,6 +9,7 @@ use seams::Seams;
 
 use crate::flags::Declaration;
 use crate::identity::renewal::BRIEF_TIMEOUT;
+use crate::output::complain;
 use crate::tls_flags::{self, ClientTlsFlags, TlsDir};
 
 const LOCAL_MASTER: &str = "127.0.0.1:5050";
@@ -36,6 +37,18 @@ impl CredentialFlag {
             .with_lineage(&lineage.unwrap_or_default(), Some(BRIEF_TIMEOUT))
             .with_network(seams.network);
         Ok(masters.with_credential(credential.context("--credential")?))
+    }
+
+    /// See [`crate::identity::IdentityDir::remaining_masters`]. A failed refresh is only a warning, as before any command.
+    pub(crate) async fn remaining_masters(&self, masters: &MasterList) -> Option<MasterList> {
+        let identity = self.tls.folder.identity()?;
+        identity.remaining_masters(masters).await.unwrap_or_else(|error| {
+            complain(&format!(
+                "warning: cannot refresh {}: {error:#}",
+                identity.path().display()
+            ));
+            None
+        })
     }
 
     /// Like [`Self::for_masters`], for a command that would otherwise retry in vain.

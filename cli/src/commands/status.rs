@@ -3,10 +3,14 @@
 use std::process::ExitCode;
 
 use client::MasterList;
+use cluster_status::Report;
 
 use crate::credential::CredentialFlag;
 use crate::flags::Declaration;
 use crate::output::{Form, complain, say, say_json};
+
+/// The exit code for a cluster that has a leader and a problem.
+const DEGRADED: u8 = 1;
 
 /// Flags of `status`.
 #[derive(Debug, clap::Args)]
@@ -28,8 +32,18 @@ pub(crate) struct Args {
 /// cannot be found out.
 pub(crate) fn main(args: Args) -> anyhow::Result<ExitCode> {
     let report = super::run_command(async {
-        let masters = args.credential.for_masters(args.master)?;
-        Ok(cluster_status::look(&masters, &masters.seams()).await)
+        let look = async |masters| {
+            let masters = args.credential.for_masters(masters)?;
+            Ok(cluster_status::look(&masters, &masters.seams()).await)
+        };
+        let report: Report = look(args.master.clone()).await?;
+        // An identity's list can be a minute old, and a master that has left since would be reported as down.
+        if report.exit_code() == DEGRADED
+            && let Some(remaining) = args.credential.remaining_masters(&args.master).await
+        {
+            return look(remaining).await;
+        }
+        Ok(report)
     })?;
     match args.output {
         Form::Json => say_json(&report)?,

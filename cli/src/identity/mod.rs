@@ -181,13 +181,9 @@ impl IdentityDir {
 
     /// Its cluster's, if `masters` are those that it lists. Others are the operator's choice, which always wins.
     pub(crate) fn lineage_for(&self, masters: &MasterList) -> Vec<String> {
-        let is_listed = |bundle: &Bundle| {
-            let mut addresses = masters.addresses().iter();
-            addresses.len() > 0 && addresses.all(|it| bundle.masters.contains(it) || bundle.gateways.contains(it))
-        };
         // The refresh reports a damaged file.
-        let bundle = self.bundle().ok().flatten();
-        bundle.filter(is_listed).map(|it| it.lineage).unwrap_or_default()
+        let bundle = self.bundle().ok().flatten().filter(|it| lists(it, masters));
+        bundle.map(|it| it.lineage).unwrap_or_default()
     }
 
     /// For the Raft port.
@@ -219,6 +215,12 @@ impl IdentityDir {
         )
         .with_limit(limit))
     }
+}
+
+/// Whether the bundle names each of `masters`.
+fn lists(bundle: &Bundle, masters: &MasterList) -> bool {
+    let mut addresses = masters.addresses().iter();
+    addresses.len() > 0 && addresses.all(|it| bundle.masters.contains(it) || bundle.gateways.contains(it))
 }
 
 /// Both ports have the same dates.

@@ -6,14 +6,14 @@ use std::net::SocketAddrV4;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
-use client::Operator;
+use client::{MasterList, Operator};
 use enrollment::{Bundle, Call, Change, Denial, Identity, Role};
 use master_server::SecretsKeys;
 use recurring::RecurringBy;
 use seams::address::{host, is_port_name, port_name};
 use tokio::sync::oneshot;
 
-use super::{IdentityDir, issuer, now, verify};
+use super::{IdentityDir, issuer, lists, now, verify};
 
 const TIMEOUT: Duration = Duration::from_secs(10);
 /// Where a person or the start of a service waits.
@@ -242,12 +242,10 @@ impl IdentityDir {
             .and_then(|it| it.modified())
             .ok()
             .and_then(|at| at.elapsed().ok());
-        // With fewer than three masters, the cluster is probably still being installed. With an even number, one is probably
-        // about to leave, and `status` would report it as down.
+        // With fewer than three masters, the cluster is probably still being installed.
         let masters = bundle.masters.len().saturating_sub(bundle.names.len());
         if !needs_certificate
             && masters >= 3
-            && masters % 2 == 1
             && self
                 .more_masters
                 .iter()
@@ -261,10 +259,26 @@ impl IdentityDir {
             true => crate::private::remove(&stamp)?,
             false => drop(File::create(&stamp).with_context(|| format!("cannot write {}", stamp.display()))?),
         }
+        self.refresh_if_available().await
+    }
+
+    async fn refresh_if_available(&self) -> Result<()> {
         match self.refresh(None, BRIEF_TIMEOUT).await {
             Err(error) if !error.is::<client::OperatorError>() => Err(error),
             _ => Ok(()),
         }
+    }
+
+    /// Those of `masters` that remain, if they are this identity's list and some have left since it was refreshed.
+    pub(crate) async fn remaining_masters(&self, masters: &MasterList) -> Result<Option<MasterList>> {
+        if !self.bundle()?.is_some_and(|bundle| lists(&bundle, masters)) {
+            return Ok(None);
+        }
+        self.refresh_if_available().await?;
+        let (bundle, mut remaining) = (self.require_bundle()?, masters.addresses().to_vec());
+        remaining.retain(|it| bundle.masters.contains(it) || bundle.gateways.contains(it));
+        let has_changed = (1..masters.addresses().len()).contains(&remaining.len());
+        Ok(has_changed.then(|| remaining.join(",").parse()).transpose()?)
     }
 
     /// Root's identity lies beside that of a master, which is kept current while nobody runs a command. That also works once
