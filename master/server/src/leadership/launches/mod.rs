@@ -3,6 +3,7 @@
 mod calls;
 pub(crate) mod executor_messages;
 pub(crate) mod former_tasks;
+mod late_updates;
 mod launch;
 pub(crate) mod messages;
 mod rejections;

@@ -46,7 +46,7 @@ impl LaunchHandler<'_> {
             // The agent has missed the teardown, and would retry this update for ever.
             return self.messenger().shut_down_framework_at(&agent_id, from, &framework_id);
         }
-        if self.acknowledge_former(from, &message) {
+        if self.acknowledge_former(from, &message) || self.acknowledge_late(&message.update) {
             return;
         }
         let subscriber = self.frameworks.subscriber(&framework_id);

@@ -201,6 +201,10 @@ impl Leadership {
                 self.confirmations().expect_kill(&kill);
             }
             Effect::ForwardStatus { framework_id, update } => {
+                // Its successor may have been in flight when it was proposed.
+                if self.launch_handler().acknowledge_late(&update) {
+                    return;
+                }
                 let is_dropped =
                     is_planted(Bug::TaskUpdateDropped) && self.frameworks.subscriber(&framework_id).is_none();
                 if is_dropped || is_planted(Bug::AcknowledgeForFramework) {
