@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
-use seams::{Peek, Seams};
+use seams::Seams;
 use tokio_util::task::TaskTracker;
 
 use super::parts::{Base, Subjects};
@@ -25,7 +25,6 @@ use crate::raft::waiting::Waiting;
 use crate::raft::{Raft, compaction};
 use crate::reads::read_index;
 use crate::replication::client::Factory;
-use crate::status::Role;
 use crate::storage::log_store::Format;
 use crate::transport::server;
 use crate::types::erased::AnyMachine;
@@ -127,12 +126,12 @@ impl Replica {
             raft_address,
             running,
         });
-        replica.take_part(stored.is_some()).await?;
+        replica.take_part().await?;
         tracing::info!(node_id = replica.base.config.node_id, address = %raft_address, "replica started");
         Ok(replica)
     }
 
-    async fn take_part(&self, has_voted: bool) -> Result<(), StartError> {
+    async fn take_part(&self) -> Result<(), StartError> {
         let Base {
             data,
             controls,
@@ -147,23 +146,9 @@ impl Replica {
             self.shutdown().await;
             return Err(error);
         }
-        if has_voted {
-            self.campaign_if_alone().await;
-        }
+        self.raft.runtime_config().elect(true);
         self.start_loops(start);
         Ok(())
-    }
-
-    /// The only voter has no leader to wait for.
-    async fn campaign_if_alone(&self) {
-        let node_id = self.base.config.node_id;
-        let is_alone = {
-            let status = self.base.status.peek();
-            status.role == Role::Follower && status.voters.keys().eq([&node_id])
-        };
-        if is_alone && let Err(error) = self.raft.trigger().elect(false).await {
-            tracing::warn!(node_id, %error, "cannot start an election");
-        }
     }
 
     /// What goes on beside Raft for as long as this replica runs.

@@ -52,6 +52,8 @@ pub(crate) fn raft_options(config: &ReplicaConfig) -> Result<Arc<openraft::Confi
         max_in_snapshot_log_to_keep: config.entries_kept,
         purge_batch_size: PURGE_BATCH.min(config.snapshot_every),
         api_channel_size: Some(API_CHANNEL),
+        // Until the start has decided that the directory may be used. An only voter would elect itself at once.
+        enable_elect: false,
         // A replica that comes back after a pause must not push the leader out.
         enable_pre_vote: Some(true),
         // A restarted leader campaigns as everybody else: it may have lost entries that were not yet durable.

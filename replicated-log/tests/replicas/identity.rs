@@ -149,6 +149,20 @@ async fn the_first_member_is_repaired_if_the_others_call_it_in_time() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn an_image_is_recognized_by_the_only_other_voter() {
+    let mut cluster = Supervised::new(1, |_| ()).await;
+    let image = cluster.image(1);
+    cluster.join(2, |_| ()).await;
+    cluster.write("grown").await;
+    cluster.all_have(&["before", "grown"]).await;
+    cluster.kill(&[1]).await;
+    cluster.disk(1).copy_from(&image);
+    cluster.start(1);
+    cluster.reports(1, &["is an older copy"]).await;
+    assert_eq!(cluster.leader(), None);
+}
+
+#[tokio::test(start_paused = true)]
 async fn an_image_that_has_led_alone_stops_and_keeps_its_writes() {
     let (mut cluster, image) = grown().await;
     cluster.disk(1).copy_from(&image);

@@ -131,7 +131,7 @@ impl Situation<'_> {
             0 => false,
             // The first promotion may have reached that member, and not this one's disk.
             1 => last_entry(it) > last,
-            // An only voter has already elected itself, so its last entry may be of a later term than the cluster's.
+            // An only voter may have elected itself since, so its last entry may be of a later term than the cluster's.
             _ => last_entry(it) > alone_since,
         };
         if let Some(peer) = peers.find(has_grown).filter(|_| alone_since.is_some()) {
