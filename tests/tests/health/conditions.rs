@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use cluster_tests::cluster::{Cluster, PATIENCE};
+use cluster_tests::http;
 use cluster_tests::testbed::{Conditions, HANGS, Host, Link};
 use cluster_tests::wait::wait_until;
 
@@ -37,7 +38,14 @@ fn distant_masters_with_slow_disks_are_healthy() -> Result<()> {
     })?;
     let leader = cluster.wait_for_leader()?;
     status_becomes(&cluster, &[leader], 0, &[])?;
-    shows(&cluster, 0, "/ui/masters", &["All masters are healthy."])?;
+    shows(&cluster, 0, "/ui/masters", &["3 of 3 healthy"])?;
+    // The page lists every finding, and this cluster has TLS without authentication.
+    wait_until("the page has no finding about the conditions", PATIENCE, || {
+        let page = http::get(cluster.port(0), "/ui/masters", PATIENCE)?.text();
+        let mut entries = page.split("troubleshooting.md#").skip(1);
+        ensure!(entries.all(|it| it.starts_with("a-port-is-not-secured")), "{page}");
+        Ok(true)
+    })?;
     shows(&cluster, 0, "/metrics", &["\nmesoraft_raft_healthy 1\n"])?;
     cluster.passed()
 }
