@@ -151,6 +151,9 @@ class Durable(Scheduler):
         state = status["state"]
         # These updates only repeat a state; the one that has to be acknowledged is yet to come.
         repeats = status.get("reason") in ("REASON_RECONCILIATION", "REASON_AGENT_REREGISTERED")
+        # But an agent that is back without a task will send nothing for it.
+        if (state, status.get("reason")) == ("TASK_GONE", "REASON_AGENT_REREGISTERED"):
+            repeats = False
         uuid = status.get("uuid")
         # A task that nobody knows never started: the launch was lost before anybody promised anything.
         over = (state in TERMINAL and not (repeats and uuid is None)) or (repeats and state == "TASK_UNKNOWN")

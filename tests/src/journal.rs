@@ -160,6 +160,8 @@ impl Journal {
                     let repeats = record["reason"]
                         .as_str()
                         .is_some_and(|reason| REPEATS.contains(&reason));
+                    // An agent that is back without a task will send nothing for it.
+                    let repeats = repeats && (state != "TASK_GONE" || record["reason"] == RECONCILIATION);
                     // Frameworks that are not partition-aware are told so in the words of old.
                     let unknown =
                         state == "TASK_UNKNOWN" || (state == "TASK_LOST" && record["reason"] == RECONCILIATION);
@@ -210,6 +212,8 @@ impl Journal {
                     starts.len()
                 ),
                 "TASK_FAILED" if agents_died => ensure!(starts.is_empty(), "{task} failed after it was started"),
+                // The launch was accepted after the agent's death.
+                "TASK_GONE" if agents_died => ensure!(starts.is_empty(), "{task} is gone but was started"),
                 // The offer had gone with the old leader, and the task never ran.
                 "TASK_DROPPED" | "TASK_LOST" | "TASK_UNKNOWN" => {
                     ensure!(starts.is_empty(), "{task} is {state} but was started");
@@ -307,6 +311,16 @@ mod tests {
 {"event":"update","task_id":"short-1","state":"TASK_UNKNOWN","reason":"REASON_RECONCILIATION","uuid":null}"#,
         );
         let end = ("TASK_FINISHED".to_owned(), "a".to_owned());
+        assert_eq!(journal.outcomes()["short-1"], BTreeSet::from([end]));
+    }
+
+    #[test]
+    fn a_task_that_its_returning_agent_lacks_has_ended() {
+        let journal = journal(
+            r#"{"event":"update","task_id":"short-1","state":"TASK_GONE","reason":"REASON_AGENT_REREGISTERED","uuid":null}
+{"event":"update","task_id":"short-1","state":"TASK_UNKNOWN","reason":"REASON_RECONCILIATION","uuid":null}"#,
+        );
+        let end = ("TASK_GONE".to_owned(), "none".to_owned());
         assert_eq!(journal.outcomes()["short-1"], BTreeSet::from([end]));
     }
 
