@@ -114,7 +114,8 @@ pub(super) struct Shard {
     suspicion: mpsc::Sender<String>,
     links: Links,
     admission: Admission,
-    /// The number of the attempt to register, for each slot that is authenticating.
+    /// The number of the latest attempt to register, for each slot that has authenticated. It outlasts the end of a session,
+    /// because a retry that has crossed that end begins another, for which the master holds the registration.
     authenticating: BTreeMap<usize, u32>,
     agents: Vec<HollowAgent>,
     last_pings: Vec<Instant>,
@@ -396,7 +397,6 @@ impl Shard {
         let exchange = authenticatee::respond(&self.links, &credential, &self.leader.as_ref()?.pid, message)?;
         if exchange != Exchange::Pending {
             self.admission.state().authentication = Some(exchange);
-            self.authenticating.remove(&slot);
             // Also after a failure, because the masters may not require authentication.
             if !self.agents[slot].registered {
                 self.send_registration(slot, attempt);
