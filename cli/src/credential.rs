@@ -5,11 +5,9 @@ use std::path::PathBuf;
 use anyhow::Context;
 use client::{Encoding, MasterList, Operator};
 use credentials::Credential;
-use seams::Seams;
 
 use crate::flags::Declaration;
 use crate::identity::renewal::BRIEF_TIMEOUT;
-use crate::output::complain;
 use crate::tls_flags::{self, ClientTlsFlags, TlsDir};
 
 const LOCAL_MASTER: &str = "127.0.0.1:5050";
@@ -31,7 +29,7 @@ impl CredentialFlag {
     /// Errors: a file cannot be used.
     pub(crate) fn for_masters(&self, masters: MasterList) -> anyhow::Result<MasterList> {
         let credential = self.credential.as_deref().map(Credential::read).transpose();
-        let seams = tls_flags::secured(Seams::real(), self.tls.settings(masters.asks_for_tls())?)?;
+        let seams = tls_flags::for_requests(self.tls.settings(masters.asks_for_tls())?)?;
         let lineage = self.tls.folder.identity().map(|it| it.lineage_for(&masters));
         let masters = masters
             .with_lineage(&lineage.unwrap_or_default(), Some(BRIEF_TIMEOUT))
@@ -43,10 +41,7 @@ impl CredentialFlag {
     pub(crate) async fn remaining_masters(&self, masters: &MasterList) -> Option<MasterList> {
         let identity = self.tls.folder.identity()?;
         identity.remaining_masters(masters).await.unwrap_or_else(|error| {
-            complain(&format!(
-                "warning: cannot refresh {}: {error:#}",
-                identity.path().display()
-            ));
+            identity.warn_of_failed_refresh(&error);
             None
         })
     }

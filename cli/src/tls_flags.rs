@@ -25,6 +25,16 @@ pub(crate) fn secured(seams: Seams, settings: Option<Settings>) -> anyhow::Resul
     })
 }
 
+/// [`secured`] for the requests of a command, which must not wait for a fleet's handshakes.
+pub(crate) fn for_requests(settings: Option<Settings>) -> anyhow::Result<Seams> {
+    let seams = Seams::real();
+    let Some(network) = network(&seams, settings)? else {
+        return Ok(seams);
+    };
+    network.declare_http_client();
+    Ok(seams.with_network(network))
+}
+
 /// Accepts any certificate, so nothing secret may be sent.
 pub(crate) fn unverified() -> anyhow::Result<Seams> {
     let settings = Settings {

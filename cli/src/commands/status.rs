@@ -9,9 +9,6 @@ use crate::credential::CredentialFlag;
 use crate::flags::Declaration;
 use crate::output::{Form, complain, say, say_json};
 
-/// The exit code for a cluster that has a leader and a problem.
-const DEGRADED: u8 = 1;
-
 /// Flags of `status`.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {
@@ -38,7 +35,7 @@ pub(crate) fn main(args: Args) -> anyhow::Result<ExitCode> {
         };
         let report: Report = look(args.master.clone()).await?;
         // An identity's list can be a minute old, and a master that has left since would be reported as down.
-        if report.exit_code() == DEGRADED
+        if report.misses_a_master()
             && let Some(remaining) = args.credential.remaining_masters(&args.master).await
         {
             return look(remaining).await;

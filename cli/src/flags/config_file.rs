@@ -94,10 +94,7 @@ pub(crate) fn refresh(arguments: &[OsString], environment: &BTreeMap<String, Str
     let directory = directory.with_masters(given_masters(arguments, environment));
     let needs_certificate = RAFT_COMMANDS.iter().any(|command| arguments[0] == *command);
     if let Err(error) = crate::commands::run_to_end(directory.refresh_for_command(needs_certificate)) {
-        crate::output::complain(&format!(
-            "warning: cannot refresh {}: {error:#}",
-            directory.path().display()
-        ));
+        directory.warn_of_failed_refresh(&error);
     }
 }
 

@@ -208,19 +208,23 @@ impl IdentityDir {
             .parse::<MasterList>()?
             .with_lineage(&bundle.lineage, Some(limit / 2))
             .with_credential(Some(credential));
-        Ok(Operator::new(
-            &masters,
-            Encoding::Json,
-            tls_flags::secured(Seams::real(), Some(settings))?,
-        )
-        .with_limit(limit))
+        // An agent's refreshes come from a whole fleet.
+        let seams = match bundle.identity.role {
+            Role::Agent => tls_flags::secured(Seams::real(), Some(settings))?,
+            _ => tls_flags::for_requests(Some(settings))?,
+        };
+        Ok(Operator::new(&masters, Encoding::Json, seams).with_limit(limit))
     }
 }
 
 /// Whether the bundle names each of `masters`.
 fn lists(bundle: &Bundle, masters: &MasterList) -> bool {
-    let mut addresses = masters.addresses().iter();
-    addresses.len() > 0 && addresses.all(|it| bundle.masters.contains(it) || bundle.gateways.contains(it))
+    let addresses = masters.addresses();
+    !addresses.is_empty() && addresses.iter().all(|it| lists_address(bundle, it))
+}
+
+fn lists_address(bundle: &Bundle, address: &str) -> bool {
+    bundle.masters.iter().chain(&bundle.gateways).any(|it| it == address)
 }
 
 /// Both ports have the same dates.

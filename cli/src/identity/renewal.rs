@@ -13,7 +13,7 @@ use recurring::RecurringBy;
 use seams::address::{host, is_port_name, port_name};
 use tokio::sync::oneshot;
 
-use super::{IdentityDir, issuer, lists, now, verify};
+use super::{IdentityDir, issuer, lists, lists_address, now, verify};
 
 const TIMEOUT: Duration = Duration::from_secs(10);
 /// Where a person or the start of a service waits.
@@ -246,10 +246,7 @@ impl IdentityDir {
         let masters = bundle.masters.len().saturating_sub(bundle.names.len());
         if !needs_certificate
             && masters >= 3
-            && self
-                .more_masters
-                .iter()
-                .all(|it| bundle.masters.contains(it) || bundle.gateways.contains(it))
+            && self.more_masters.iter().all(|it| lists_address(&bundle, it))
             && age.is_some_and(|age| age < COMMAND_INTERVAL)
         {
             return Ok(());
@@ -260,6 +257,11 @@ impl IdentityDir {
             false => drop(File::create(&stamp).with_context(|| format!("cannot write {}", stamp.display()))?),
         }
         self.refresh_if_available().await
+    }
+
+    /// The command goes on with what it has.
+    pub(crate) fn warn_of_failed_refresh(&self, error: &anyhow::Error) {
+        crate::output::complain(&format!("warning: cannot refresh {}: {error:#}", self.path().display()));
     }
 
     async fn refresh_if_available(&self) -> Result<()> {
@@ -276,7 +278,7 @@ impl IdentityDir {
         }
         self.refresh_if_available().await?;
         let (bundle, mut remaining) = (self.require_bundle()?, masters.addresses().to_vec());
-        remaining.retain(|it| bundle.masters.contains(it) || bundle.gateways.contains(it));
+        remaining.retain(|it| lists_address(&bundle, it));
         let has_changed = (1..masters.addresses().len()).contains(&remaining.len());
         Ok(has_changed.then(|| remaining.join(",").parse()).transpose()?)
     }

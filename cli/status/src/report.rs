@@ -247,6 +247,13 @@ impl Report {
         }
     }
 
+    /// Whether there is a leader, and one of the addresses that were asked may be that of a former member.
+    pub fn misses_a_master(&self) -> bool {
+        let may_have_left =
+            |it: &Replica| it.other_cluster || ["absent", "refuses", "removed"].contains(&it.role.as_str());
+        self.verdict == Verdict::Degraded && self.replicas.iter().any(may_have_left)
+    }
+
     /// The problems and the notes, with references to the entries of the manual that explain them.
     pub fn findings(&self) -> Vec<String> {
         findings::with_references(&self.findings)

@@ -1,23 +1,49 @@
-//! The order in which a port starts handshakes when more clients arrive than it can serve.
+//! The order in which a master serves handshakes when there are more than it has CPUs for.
 //!
 //! The reply to a client's first message costs most. A few of those run at a time, so that handshakes which have begun finish
-//! first. Our agents wait in a line of their own, which takes turns with that of all other clients. Within a line the oldest and
-//! the newest take turns, so a client also overtakes a fleet of Apache's agents that has arrived before it.
+//! first. Each [`ClientKind`] waits in a line of its own, and the lines take turns, so no fleet holds up an operator. Within a
+//! line the oldest and the newest take turns.
 
 use std::collections::VecDeque;
 use std::num::NonZeroUsize;
+use std::pin::pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::task::Poll;
 use std::time::Duration;
 
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
-/// What our agents offer through ALPN. No server selects the first; a proxy needs the second.
-pub(crate) const AGENT_PROTOCOLS: &[u8] = b"\x0emesoraft-agent\x08http/1.1";
+/// Told apart by what they offer through ALPN. Anybody can claim any kind, and gets no more than the turns of its line.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum ClientKind {
+    /// Our commands, browsers, and most HTTP libraries.
+    Http,
+    /// Our agents.
+    Agent,
+    /// Apache's agents and drivers offer nothing.
+    #[default]
+    Other,
+}
 
-/// Anybody can claim this, and gains nothing by it. `hello` is the beginning of a connection.
-pub(crate) fn is_of_agent(hello: &[u8]) -> bool {
-    hello.windows(AGENT_PROTOCOLS.len()).any(|it| it == AGENT_PROTOCOLS)
+impl ClientKind {
+    /// `hello` is the beginning of a connection.
+    pub(crate) fn of(hello: &[u8]) -> ClientKind {
+        let is_offered = |protocols: &[u8]| hello.windows(protocols.len()).any(|it| it == protocols);
+        let mut kinds = [ClientKind::Agent, ClientKind::Http].into_iter();
+        kinds
+            .find(|it| it.protocols().is_some_and(is_offered))
+            .unwrap_or_default()
+    }
+
+    pub(crate) fn protocols(self) -> Option<&'static [u8]> {
+        match self {
+            ClientKind::Http => Some(b"\x08http/1.1"),
+            // No server selects the first; a proxy needs the second.
+            ClientKind::Agent => Some(b"\x0emesoraft-agent\x08http/1.1"),
+            ClientKind::Other => None,
+        }
+    }
 }
 
 /// Handshakes of agents that have begun and are not finished. Each holds tens of kilobytes, and a fleet would begin all at once.
@@ -31,6 +57,9 @@ pub(crate) struct Admissions {
     /// Agents pass this one first.
     pub(crate) unfinished: Arc<Admission>,
     pub(crate) first_step: Arc<Admission>,
+    /// For every step of the master's own handshakes. It can have one under way with each agent, and if all of those were ready
+    /// to run, every step of a client would wait for seconds.
+    pub(crate) outgoing: Arc<Admission>,
 }
 
 impl Admissions {
@@ -38,15 +67,18 @@ impl Admissions {
         Arc::new(Admissions {
             unfinished: Admission::new(UNFINISHED_MAX),
             first_step: Admission::new(threads),
+            outgoing: Admission::new(threads),
         })
     }
 
+    /// How many clients wait.
     pub(crate) fn waiting(&self) -> usize {
         self.unfinished.waiting() + self.first_step.waiting()
     }
 
     pub(crate) fn delay(&self) -> Duration {
-        self.unfinished.delay().max(self.first_step.delay())
+        let incoming = self.unfinished.delay().max(self.first_step.delay());
+        incoming.max(self.outgoing.delay())
     }
 }
 
@@ -56,9 +88,9 @@ pub(crate) struct Admission(Mutex<Queue>);
 #[derive(Debug, Default)]
 struct Queue {
     free: usize,
-    agents: Line,
-    others: Line,
-    has_served_agent: bool,
+    /// By [`ClientKind`].
+    lines: [Line; 3],
+    next_line: usize,
 }
 
 #[derive(Debug, Default)]
@@ -84,25 +116,21 @@ impl Admission {
     }
 
     pub(crate) fn waiting(&self) -> usize {
-        let queue = self.queue();
-        queue.agents.waiting.len() + queue.others.waiting.len()
+        self.queue().lines.iter().map(|line| line.waiting.len()).sum()
     }
 
     /// Of the oldest client that waits.
     pub(crate) fn delay(&self) -> Duration {
         let queue = self.queue();
-        let oldest = [&queue.agents, &queue.others].map(|line| line.waiting.front());
-        oldest
-            .iter()
-            .flatten()
-            .map(|(since, _)| since.elapsed())
-            .max()
-            .unwrap_or_default()
+        let oldest = queue.lines.iter().filter_map(|line| line.waiting.front());
+        oldest.map(|(since, _)| since.elapsed()).max().unwrap_or_default()
     }
 
-    pub(crate) async fn acquire(self: &Arc<Self>, is_agent: bool) -> Option<Permit> {
+    pub(crate) async fn acquire(self: &Arc<Self>, kind: ClientKind) -> Option<Permit> {
         let (sender, receiver) = oneshot::channel();
-        self.queue().line(is_agent).waiting.push_back((Instant::now(), sender));
+        self.queue().lines[kind as usize]
+            .waiting
+            .push_back((Instant::now(), sender));
         self.dispatch(0);
         let permit = receiver.await.ok();
         // The runtime first runs the other tasks that are ready, which are the later steps of earlier handshakes.
@@ -110,13 +138,29 @@ impl Admission {
         permit
     }
 
+    /// Polls `work` only with a permit, and holds none while it waits.
+    pub(crate) async fn run_in_turns<T>(self: &Arc<Self>, work: impl Future<Output = T>) -> T {
+        let mut work = pin!(work);
+        loop {
+            let permit = self.acquire(ClientKind::Other).await;
+            if let Poll::Ready(outcome) = futures_util::poll!(&mut work) {
+                return outcome;
+            }
+            drop(permit);
+            futures_util::pending!();
+        }
+    }
+
     fn dispatch(self: &Arc<Self>, released: usize) {
         let mut queue = self.queue();
         queue.free += released;
         while queue.free > 0 {
-            let is_agent =
-                queue.others.waiting.is_empty() || !(queue.has_served_agent || queue.agents.waiting.is_empty());
-            let line = queue.line(is_agent);
+            let count = queue.lines.len();
+            let mut turns = (0..count).map(|step| (queue.next_line + step) % count);
+            let Some(number) = turns.find(|it| !queue.lines[*it].waiting.is_empty()) else {
+                return;
+            };
+            let line = &mut queue.lines[number];
             let next = match line.serves_newest {
                 true => line.waiting.pop_back(),
                 false => line.waiting.pop_front(),
@@ -125,18 +169,12 @@ impl Admission {
             match next.send(Permit(Some(self.clone()))) {
                 Ok(()) => {
                     line.serves_newest = !line.serves_newest;
-                    (queue.free, queue.has_served_agent) = (queue.free - 1, is_agent);
+                    (queue.free, queue.next_line) = (queue.free - 1, number + 1);
                 }
                 // Its client was evicted. Dropping the permit as it is would lock the queue again.
                 Err(mut permit) => permit.0 = None,
             }
         }
-    }
-}
-
-impl Queue {
-    fn line(&mut self, is_agent: bool) -> &mut Line {
-        if is_agent { &mut self.agents } else { &mut self.others }
     }
 }
 
@@ -150,16 +188,19 @@ impl Drop for Permit {
 
 #[cfg(test)]
 mod tests {
+    use std::sync::atomic::{AtomicUsize, Ordering};
+
     use futures_util::stream::FuturesUnordered;
     use futures_util::{FutureExt, StreamExt};
 
+    use super::ClientKind::{Agent, Http, Other};
     use super::*;
 
     #[tokio::test]
     async fn the_newest_and_the_oldest_take_turns_and_those_that_have_left_are_skipped() {
         let admission = Admission::new(NonZeroUsize::MIN);
-        let first = admission.acquire(false).await;
-        let mut clients = Vec::from_iter((0..7).map(|number| admission.acquire(false).map(move |_| number).boxed()));
+        let first = admission.acquire(Other).await;
+        let mut clients = Vec::from_iter((0..7).map(|number| admission.acquire(Other).map(move |_| number).boxed()));
         assert!(clients.iter_mut().all(|client| client.now_or_never().is_none()));
         assert_eq!(admission.waiting(), 7);
         drop(clients.remove(1));
@@ -170,28 +211,51 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn clients_in_the_midst_of_a_fleet_take_turns_with_it() {
+    async fn a_client_in_the_midst_of_two_fleets_takes_turns_with_them() {
         let admission = Admission::new(NonZeroUsize::MIN);
-        let first = admission.acquire(true).await;
-        let client = |number| {
-            admission
-                .acquire(!(4..=5).contains(&number))
-                .map(move |_| number)
-                .boxed()
-        };
-        let mut clients = Vec::from_iter((0..10).map(client));
+        let first = admission.acquire(Other).await;
+        let kinds = [Agent, Other, Agent, Other, Http, Agent, Other, Http, Other];
+        let client = |(number, kind)| admission.acquire(kind).map(move |_| number).boxed();
+        let mut clients = Vec::from_iter(kinds.into_iter().enumerate().map(client));
         assert!(clients.iter_mut().all(|client| client.now_or_never().is_none()));
         drop(first);
-        let order: Vec<i32> = FuturesUnordered::from_iter(clients).collect().await;
-        assert_eq!(order, [4, 9, 5, 0, 8, 1, 7, 2, 6, 3]);
+        let order: Vec<usize> = FuturesUnordered::from_iter(clients).collect().await;
+        assert_eq!(order, [4, 0, 8, 7, 5, 1, 2, 6, 3]);
+    }
+
+    #[tokio::test]
+    async fn work_that_is_ready_at_once_lets_another_task_run_and_work_that_waits_holds_no_permit() {
+        let (admission, done) = (Admission::new(NonZeroUsize::MIN), Arc::new(AtomicUsize::new(0)));
+        let (mut tasks, mut senders) = (tokio::task::JoinSet::new(), Vec::new());
+        let (started, mut starts) = tokio::sync::mpsc::unbounded_channel();
+        for _ in 0..100 {
+            let (sender, response) = oneshot::channel::<()>();
+            let (admission, done, started) = (admission.clone(), done.clone(), started.clone());
+            let work = async move {
+                started.send(()).unwrap();
+                response.await.unwrap_err();
+                done.fetch_add(1, Ordering::Relaxed);
+            };
+            tasks.spawn(async move { admission.run_in_turns(work).await });
+            senders.push(sender);
+        }
+        for _ in &senders {
+            starts.recv().await;
+        }
+        drop(senders);
+        let seen = done.clone();
+        let before = tokio::spawn(async move { seen.load(Ordering::Relaxed) }).await.unwrap();
+        assert!(before < 10, "it has waited for {before}");
+        tasks.join_all().await;
+        assert_eq!((done.load(Ordering::Relaxed), admission.queue().free), (100, 1));
     }
 
     #[tokio::test(start_paused = true)]
-    async fn the_delay_is_that_of_the_oldest_client_in_either_line() {
+    async fn the_delay_is_that_of_the_oldest_client_in_any_line() {
         let (admission, second) = (Admission::new(NonZeroUsize::MIN), Duration::from_secs(1));
-        for is_agent in [false, true] {
-            let first = admission.acquire(false).await;
-            let mut clients = [is_agent, !is_agent].map(|it| admission.acquire(it).map(drop).boxed());
+        for kinds in [[Other, Agent], [Agent, Http], [Http, Other]] {
+            let first = admission.acquire(Other).await;
+            let mut clients = kinds.map(|it| admission.acquire(it).map(drop).boxed());
             for client in &mut clients {
                 assert!(client.now_or_never().is_none());
                 tokio::time::advance(second).await;

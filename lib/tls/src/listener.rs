@@ -23,7 +23,7 @@ use tokio::time::{Instant, sleep_until, timeout, timeout_at};
 use tokio_openssl::SslStream;
 use tracing::{debug, warn};
 
-use crate::admission::{Admissions, UNFINISHED_TIME, is_of_agent};
+use crate::admission::{Admissions, ClientKind, UNFINISHED_TIME};
 use crate::lenient::{Leniency, WeakPeer};
 use crate::peers::Peer;
 use crate::reload::Current;
@@ -223,14 +223,14 @@ async fn open(
     let evicted = || refusal("too many handshakes are in progress, and this was the oldest");
     let (mut unfinished, mut permit) = (None, None);
     if let Some(admission) = admission.filter(|_| first == TLS_HANDSHAKE) {
-        let (queued_at, is_agent) = (Instant::now(), is_of_agent(stream.peek()));
+        let (queued_at, kind) = (Instant::now(), ClientKind::of(stream.peek()));
         let admitted = async {
-            let unfinished = if is_agent {
-                admission.unfinished.acquire(true).await
+            let unfinished = if kind == ClientKind::Agent {
+                admission.unfinished.acquire(kind).await
             } else {
                 None
             };
-            (unfinished, admission.first_step.acquire(is_agent).await)
+            (unfinished, admission.first_step.acquire(kind).await)
         };
         (unfinished, permit) = tokio::select! {
             biased;

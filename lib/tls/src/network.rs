@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 use std::io::{self, ErrorKind};
 use std::net::{IpAddr, SocketAddr};
 use std::pin::Pin;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 
 use futures_util::future::{BoxFuture, join_all};
@@ -19,7 +19,7 @@ use tokio_util::task::AbortOnDropHandle;
 
 use crate::Purpose;
 use crate::abandoned::Abandoned;
-use crate::admission::{AGENT_PROTOCOLS, Admissions};
+use crate::admission::{Admissions, ClientKind};
 use crate::lenient::{Leniency, WeakPeer};
 use crate::listener::TlsListener;
 use crate::peer_names::{PeerNames, is_host_name};
@@ -55,8 +55,6 @@ pub struct TlsNetwork {
     spares: Arc<Spares>,
     /// Counts the handshakes of its ports.
     accepted: Arc<AtomicU64>,
-    /// Only for a master's HTTP port.
-    admission: Option<Arc<Admissions>>,
     /// Peers that speak TLS and were spoken to in plain text all the same.
     downgraded: Mutex<RecurringBy<String>>,
     fallback: Fallback,
@@ -77,19 +75,19 @@ impl TlsNetwork {
     }
 
     fn over(below: Arc<dyn Network>, current: Arc<Current>) -> Self {
+        let settings = &current.settings;
+        let permits = settings.handshake_threads.filter(|_| settings.purpose == Purpose::Api);
         let connector = Arc::new(Connector {
             below,
             current: current.clone(),
             initiated: AtomicU64::new(0),
-            is_agent: AtomicBool::new(false),
+            kind: Mutex::default(),
+            admission: permits.map(Admissions::new),
             abandoned: Arc::default(),
             peer_names: PeerNames::default(),
             threads: Arc::new(Threads::new(current.settings.handshake_threads)),
         });
-        let settings = &current.settings;
-        let permits = settings.handshake_threads.filter(|_| settings.purpose == Purpose::Api);
         TlsNetwork {
-            admission: permits.map(Admissions::new),
             current,
             spares: Spares::new(connector.clone()),
             connector,
@@ -106,7 +104,6 @@ impl TlsNetwork {
             connector: self.connector.clone(),
             spares: self.spares.clone(),
             accepted: self.accepted.clone(),
-            admission: self.admission.clone(),
             downgraded: Mutex::default(),
             fallback,
         }
@@ -161,6 +158,11 @@ impl TlsNetwork {
     /// checked as that of a server at `host`.
     pub fn advertise(&self, host: &str) {
         self.current.advertise(host);
+    }
+
+    /// Offers HTTP/1.1 through ALPN, as browsers do. A master serves such clients ahead of a wave of Apache's agents.
+    pub fn declare_http_client(&self) {
+        *self.connector.kind() = ClientKind::Http;
     }
 
     /// Closes and rejects the connections of peers whose certificates have one of these organizational units. Replaces the
@@ -225,7 +227,7 @@ impl Network for TlsNetwork {
                 below,
                 self.current.clone(),
                 self.accepted.clone(),
-                self.admission.clone(),
+                self.connector.admission.clone(),
                 self.connector.threads.clone(),
                 self.leniency().cloned(),
             )?;
@@ -256,7 +258,7 @@ impl Network for TlsNetwork {
                 return Ok(stream);
             }
             let stream = connector.below.connect(address).await?;
-            let outcome = if connector.is_agent.load(Ordering::Relaxed) {
+            let outcome = if *connector.kind() == ClientKind::Agent {
                 let (own, target) = (connector.clone(), address.to_owned());
                 let handshake = async move { own.handshake(stream, &target).await };
                 connector.abandoned.run(address, handshake).await
@@ -316,11 +318,12 @@ impl Network for TlsNetwork {
     }
 
     fn declare_agent(&self) {
-        self.connector.is_agent.store(true, Ordering::Relaxed);
+        *self.connector.kind() = ClientKind::Agent;
     }
 
     fn handshake_delay(&self) -> Duration {
-        self.admission.as_ref().map(|it| it.delay()).unwrap_or_default()
+        let admission = self.connector.admission.as_ref();
+        admission.map(|it| it.delay()).unwrap_or_default()
     }
 
     fn tls_statistics(&self) -> Option<TlsStatistics> {
@@ -365,7 +368,9 @@ pub(crate) struct Connector {
     pub(crate) below: Arc<dyn Network>,
     pub(crate) current: Arc<Current>,
     initiated: AtomicU64,
-    is_agent: AtomicBool,
+    kind: Mutex<ClientKind>,
+    /// Only for a master's HTTP port.
+    admission: Option<Arc<Admissions>>,
     abandoned: Arc<Abandoned>,
     peer_names: PeerNames,
     threads: Arc<Threads>,
@@ -374,15 +379,18 @@ pub(crate) struct Connector {
 impl Connector {
     pub(crate) async fn handshake(self: &Arc<Self>, stream: BoxStream, address: &str) -> io::Result<BoxStream> {
         // The few connections between replicas must not wait behind a flood on their port.
-        let threads = match self.current.settings.purpose {
-            Purpose::Api => self.threads.handle()?,
-            Purpose::Raft { .. } => None,
-        };
-        let Some(threads) = threads else {
-            return self.handshake_here(stream, address).await;
-        };
-        let (this, address) = (self.clone(), address.to_owned());
-        AbortOnDropHandle::new(threads.spawn(async move { this.handshake_here(stream, &address).await })).await?
+        if let Some(admission) = &self.admission
+            && let Some(threads) = self.threads.handle()?
+        {
+            let (this, outgoing, address) = (self.clone(), admission.outgoing.clone(), address.to_owned());
+            let handshake = async move { outgoing.run_in_turns(this.handshake_here(stream, &address)).await };
+            return AbortOnDropHandle::new(threads.spawn(handshake)).await?;
+        }
+        self.handshake_here(stream, address).await
+    }
+
+    fn kind(&self) -> MutexGuard<'_, ClientKind> {
+        self.kind.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// The peer is not recorded: its certificate says nothing about this cluster.
@@ -399,8 +407,8 @@ impl Connector {
         let host = seams::address::host(address).trim_matches(['[', ']']);
         let ip = host.parse::<IpAddr>().ok();
         let mut session = self.current.session(settings.verify_server_cert)?;
-        if self.is_agent.load(Ordering::Relaxed) {
-            session.set_alpn_protos(AGENT_PROTOCOLS)?;
+        if let Some(protocols) = self.kind().protocols() {
+            session.set_alpn_protos(protocols)?;
         }
         if ip.is_none() {
             if !is_host_name(host) {

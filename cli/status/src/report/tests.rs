@@ -45,6 +45,14 @@ fn report(replicas: Vec<Replica>) -> Report {
 }
 
 #[test]
+fn only_a_master_that_is_absent_may_have_left() {
+    let with_third = |third| report(vec![replica(1, "leader", 100), replica(2, "follower", 100), third]);
+    assert!(with_third(absent("c:1")).misses_a_master());
+    let full = with_third(with(3, "follower", 100, serde_json::json!({"disk_full": true})));
+    assert_eq!((full.exit_code(), full.misses_a_master()), (1, false));
+}
+
+#[test]
 fn three_good_replicas_are_healthy_and_tolerate_one_failure() {
     let report = report(vec![
         replica(1, "leader", 100),

@@ -13,6 +13,7 @@ use tokio::io::{AsyncRead, ReadBuf};
 use tokio::net::TcpStream;
 
 use super::*;
+use crate::admission::ClientKind;
 use crate::stream::Connection;
 
 fn with_one_thread(pki: &Pki) -> Settings {
@@ -96,22 +97,27 @@ async fn an_outgoing_handshake_leaves_the_thread_of_its_caller() {
 }
 
 #[tokio::test]
-async fn only_a_declared_agent_is_taken_for_one_and_its_handshake_succeeds() {
+async fn a_client_is_taken_for_the_kind_that_it_has_declared_and_its_handshake_succeeds() {
     let pki = Pki::new();
     let settings = with_one_thread(&pki);
     let (server, client) = (network(&settings), network(&settings));
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let silent = listener.local_addr().unwrap().to_string();
-    for is_agent in [false, true] {
+    let target = echo(&server).await;
+    for kind in [ClientKind::Other, ClientKind::Http, ClientKind::Agent] {
+        match kind {
+            ClientKind::Other => {}
+            ClientKind::Http => client.declare_http_client(),
+            ClientKind::Agent => client.declare_agent(),
+        }
         let hello = async {
             let (mut stream, _) = listener.accept().await.unwrap();
             let mut connection = Connection::new(stream.read_u8().await.unwrap(), stream);
-            crate::admission::is_of_agent(connection.peek())
+            ClientKind::of(connection.peek())
         };
-        assert_eq!(tokio::join!(client.connect(&silent), hello).1, is_agent);
-        client.declare_agent();
+        assert_eq!(tokio::join!(client.connect(&silent), hello).1, kind);
+        assert_eq!(ask(&client, &target, "hello").await.unwrap(), "hello");
     }
-    assert_eq!(ask(&client, &echo(&server).await, "hello").await.unwrap(), "hello");
 }
 
 #[tokio::test]
@@ -147,7 +153,7 @@ async fn more_stalled_agents_than_may_be_unfinished_do_not_keep_another_out() {
     let both = network(&with_one_thread(&pki));
     both.declare_agent();
     let (address, mut stalled) = (echo(&both).await, Vec::new());
-    let hello = [&[0x16, 3, 1, 1, 0], crate::admission::AGENT_PROTOCOLS].concat();
+    let hello = [&[0x16, 3, 1, 1, 0], ClientKind::Agent.protocols().unwrap()].concat();
     for _ in 0..300 {
         let mut stream = TcpStream::connect(&address).await.unwrap();
         stream.write_all(&hello).await.unwrap();
