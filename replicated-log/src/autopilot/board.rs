@@ -1,6 +1,7 @@
 //! What the autopilot is told by the application and the other members, and what it tells them.
 
 use std::collections::BTreeMap;
+use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use seams::Peek;
@@ -24,6 +25,7 @@ pub(super) struct Placement {
 pub(crate) struct Board {
     own: (NodeId, Placement),
     pub(super) defects: watch::Sender<BTreeMap<NodeId, Vec<Defect>>>,
+    pub(crate) is_admitting: AtomicBool,
     pub(super) plan: watch::Sender<Plan>,
     /// The placement and the plan that each other member has last reported.
     others: Mutex<BTreeMap<NodeId, (Placement, Vec<String>)>>,
@@ -35,6 +37,7 @@ impl Board {
         Board {
             own: (config.node_id, Placement { is_spare, zone }),
             defects: Default::default(),
+            is_admitting: AtomicBool::new(false),
             plan: Default::default(),
             others: Mutex::default(),
         }

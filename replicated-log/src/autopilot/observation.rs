@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use seams::{Clock, Peek};
@@ -50,6 +51,8 @@ pub(super) struct Observation {
     pub(super) is_busy: bool,
     pub(super) is_joint: bool,
     pub(super) is_sending_snapshot: bool,
+    /// A wave of clients keeps the CPUs busy.
+    pub(super) is_admitting: bool,
     /// The voter and the spare of a swap within `replace_voter_after`.
     pub(super) recent_swap: Option<(NodeId, NodeId)>,
 }
@@ -122,6 +125,7 @@ impl Observer {
             is_busy,
             is_joint: membership.membership().get_joint_config().len() > 1,
             is_sending_snapshot: self.snapshots.any(),
+            is_admitting: self.board.is_admitting.load(Ordering::Relaxed),
             recent_swap: swap
                 .filter(|it| age(it.at) < config.replace_voter_after)
                 .map(|it| (it.voter, it.spare)),

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
+use std::sync::atomic::Ordering;
 
 use seams::Peek;
 
@@ -17,6 +18,11 @@ impl<S: StateMachine> ReplicatedLog<S> {
     /// Tells the autopilot what would make each voter a worse leader, this one included. It acts on that while this replica leads.
     pub fn set_defects(&self, defects: BTreeMap<NodeId, Vec<Defect>>) {
         self.0.base.board.set_defects(defects);
+    }
+
+    /// Tells the autopilot whether a wave of connecting clients keeps the CPUs busy. Slow round trips then cause no handover.
+    pub fn set_admitting(&self, is_admitting: bool) {
+        self.0.base.board.is_admitting.store(is_admitting, Ordering::Relaxed);
     }
 
     /// Whether this replica leads with a defect, so that the [possible](crate::Certainty::Possible) defects of the others matter.

@@ -96,8 +96,9 @@ impl Succession {
             seen.timers.election_max + seen.timers.election_min,
         );
         let hangs = is_disk && disk.is_late_by(HANG_TIMEOUTS * election_timeout);
-        // A snapshot may fill the uplink, and the next leader would have to send it again.
-        let is_excused = !is_far_below(speeds.handicap()) || (!is_disk && seen.is_sending_snapshot);
+        // A snapshot may fill the uplink, and a wave of clients the CPUs. The next leader would have to begin either again.
+        let has_passing_load = seen.is_sending_snapshot || seen.is_admitting;
+        let is_excused = !is_far_below(speeds.handicap()) || (!is_disk && has_passing_load);
         self.slow_since = (!is_excused).then(|| since.unwrap_or(seen.now));
         let defect = Defect {
             rank: if disk.is_stalled() { STALLED } else { SLOW },

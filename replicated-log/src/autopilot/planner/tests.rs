@@ -52,6 +52,7 @@ fn cluster(voters: &[(u64, u64)]) -> Observation {
         is_busy: false,
         is_joint: false,
         is_sending_snapshot: false,
+        is_admitting: false,
         recent_swap: None,
     }
 }
@@ -125,6 +126,16 @@ fn a_leader_hands_over_only_if_another_member_would_be_much_faster() {
         "its disk was slow: a commit took 80 ms, and would take 2 ms on member 3"
     );
     assert!(cluster(&SLOW_LEADER).after(2 * SECOND).step.is_none());
+}
+
+#[test]
+fn a_wave_of_clients_excuses_a_slow_cpu_but_no_slow_disk() {
+    for (members, successor) in [([(1, 60), FAST, FAST], None), (SLOW_LEADER, Some(2))] {
+        let mut seen = cluster(&members);
+        assert_eq!(seen.successor(), Some(2));
+        seen.is_admitting = true;
+        assert_eq!(seen.successor(), successor);
+    }
 }
 
 #[test]

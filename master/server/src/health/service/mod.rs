@@ -269,6 +269,8 @@ impl Checks {
             false => Load::Idle,
         };
         let leads = context.log.status().peek().is_leader();
+        let is_admitting = leads && handshakes >= ADMITTING_HANDSHAKES && load() == Load::Admitting;
+        context.log.set_admitting(is_admitting);
         if PartialBug::HastyHandover.is_injected() && own.agents.is_poor() {
             let all = Vec::from_iter(voters.0.keys().copied());
             context.log.hand_over_to(&all, &Defect::Agents.to_string()).await;
