@@ -268,9 +268,10 @@ impl Run {
         self.counters.add("restore/interrupted", 1);
         self.faults.restore.is_interruption_due = false;
         self.faults.restore.unfinished.clone_from(&leader.config.initial_state);
+        // One that has just exited keeps its pending restart.
         let running = self.running();
+        running.iter().for_each(|host| self.kill(*host));
         for host in self.members() {
-            self.kill(host);
             self.machines[host].config.initial_state = None;
         }
         running.into_iter().try_for_each(|host| self.start(host))
