@@ -227,12 +227,12 @@ mod tests {
     async fn work_that_is_ready_at_once_lets_another_task_run_and_work_that_waits_holds_no_permit() {
         let (admission, done) = (Admission::new(NonZeroUsize::MIN), Arc::new(AtomicUsize::new(0)));
         let (mut tasks, mut senders) = (tokio::task::JoinSet::new(), Vec::new());
-        let (started, mut starts) = tokio::sync::mpsc::unbounded_channel();
+        let (started, mut starts) = tokio::sync::mpsc::channel(100);
         for _ in 0..100 {
             let (sender, response) = oneshot::channel::<()>();
             let (admission, done, started) = (admission.clone(), done.clone(), started.clone());
             let work = async move {
-                started.send(()).unwrap();
+                started.try_send(()).unwrap();
                 response.await.unwrap_err();
                 done.fetch_add(1, Ordering::Relaxed);
             };
