@@ -101,6 +101,8 @@ pub(crate) struct Faults {
     /// Power losses that are still to come: when, whose, and what decides what is left on the disk.
     blackouts: Vec<(u64, HostId, u64)>,
     removals: Vec<Removal>,
+    /// The host of a removed member, and the other host on which its successor is still joining.
+    successions: Vec<(HostId, HostId)>,
     replacement: Replacement,
     commands: Commands,
     pub(crate) restore: Restore,
@@ -325,7 +327,10 @@ impl Run {
                 | K::ReplaceMember
         );
         let mut masters = fault.targets.iter().filter(|host| self.hosts.machines.contains(host));
-        !stops_masters || masters.all(|host| self.is_settled(*host))
+        let is_succession = |(host, _): &(HostId, HostId)| fault.targets.contains(host);
+        let awaits_successor =
+            fault.kind == AnyFault::ForgottenProcess && self.faults.successions.iter().any(is_succession);
+        !awaits_successor && (!stops_masters || masters.all(|host| self.is_settled(*host)))
     }
 
     fn end_faults(&mut self, until: u64) -> Result<()> {

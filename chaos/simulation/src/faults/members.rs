@@ -171,8 +171,14 @@ impl Run {
             let role = (machine.config.spare, machine.config.is_learner);
             if is_replaced {
                 self.join(successor, role)?;
+                self.faults
+                    .successions
+                    .extend((successor != host).then_some((host, successor)));
             }
         }
+        let mut successions = std::mem::take(&mut self.faults.successions);
+        successions.retain(|(_, successor)| !self.is_settled(*successor));
+        self.faults.successions = successions;
         Ok(())
     }
 }
