@@ -152,8 +152,9 @@ impl Run {
         for Removal { host, is_replaced, .. } in
             Vec::from_iter(self.faults.removals.extract_if(.., |it| !it.done.is_empty()))
         {
-            // A join that was in flight may have overtaken the removal.
-            if self.checks.quorum.lists(self.machines[host].node()) {
+            // A join that was in flight may have overtaken the removal. And until a restored cluster exists, only the old
+            // masters can have responded.
+            if self.checks.quorum.lists(self.machines[host].node()) || self.checks.identity.is_restoring() {
                 self.ask_to_remove(host, is_replaced)?;
                 continue;
             }
