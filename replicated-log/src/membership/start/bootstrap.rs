@@ -46,6 +46,8 @@ pub(super) async fn found(start: &Start, id: ClusterId) -> Result<(), StartError
                 cluster_name: start.config.cluster_name.clone(),
                 to_node: *peer,
                 cluster_id: id.to_string(),
+                initial_members: start.config.initial_members.clone(),
+                founding_terms: start.config.founding_terms.clone(),
             };
             let call = async { start.transport.client(address, Lane::Control)?.adopt(request).await };
             match bounded(address, DECIDE_TIMEOUT, call).await {
@@ -101,6 +103,9 @@ pub(crate) async fn adopt(
         .cluster_id
         .parse()
         .map_err(|error| Status::invalid_argument(format!("cluster id '{}': {error}", request.cluster_id)))?;
+    // The founder has compared these in step 2, but this replica may have been installed again since.
+    let agrees = request.initial_members.is_empty()
+        || (request.initial_members == config.initial_members && request.founding_terms == config.founding_terms);
     match store.cluster() {
         Some(cluster) if cluster.id == id => {}
         Some(cluster) => {
@@ -109,6 +114,10 @@ pub(crate) async fn adopt(
         }
         None if !config.join.is_empty() || !store.is_pristine() => {
             return Err(Status::failed_precondition("this replica is not waiting for bootstrap"));
+        }
+        None if !agrees => {
+            let text = "this replica is configured with other initial members, or another initial state";
+            return Err(Status::failed_precondition(text));
         }
         // Durable before the answer: the founder lets nobody vote before all have answered.
         None => {
