@@ -1,14 +1,12 @@
-//! The order in which a master serves handshakes when there are more than it has CPUs for.
+//! The order in which a port starts handshakes when more clients arrive than it can serve.
 //!
 //! The reply to a client's first message costs most. A few of those run at a time, so that handshakes which have begun finish
-//! first. Each [`ClientKind`] waits in a line of its own, and the lines take turns, so no fleet holds up an operator. Within a
+//! first. Each [`ClientKind`] waits in a line of its own, and the lines take turns, so an operator overtakes a fleet. Within a
 //! line the oldest and the newest take turns.
 
 use std::collections::VecDeque;
 use std::num::NonZeroUsize;
-use std::pin::pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::task::Poll;
 use std::time::Duration;
 
 use tokio::sync::oneshot;
@@ -57,9 +55,6 @@ pub(crate) struct Admissions {
     /// Agents pass this one first.
     pub(crate) unfinished: Arc<Admission>,
     pub(crate) first_step: Arc<Admission>,
-    /// For every step of the master's own handshakes. It can have one under way with each agent, and if all of those were ready
-    /// to run, every step of a client would wait for seconds.
-    pub(crate) outgoing: Arc<Admission>,
 }
 
 impl Admissions {
@@ -67,18 +62,15 @@ impl Admissions {
         Arc::new(Admissions {
             unfinished: Admission::new(UNFINISHED_MAX),
             first_step: Admission::new(threads),
-            outgoing: Admission::new(threads),
         })
     }
 
-    /// How many clients wait.
     pub(crate) fn waiting(&self) -> usize {
         self.unfinished.waiting() + self.first_step.waiting()
     }
 
     pub(crate) fn delay(&self) -> Duration {
-        let incoming = self.unfinished.delay().max(self.first_step.delay());
-        incoming.max(self.outgoing.delay())
+        self.unfinished.delay().max(self.first_step.delay())
     }
 }
 
@@ -138,19 +130,6 @@ impl Admission {
         permit
     }
 
-    /// Polls `work` only with a permit, and holds none while it waits.
-    pub(crate) async fn run_in_turns<T>(self: &Arc<Self>, work: impl Future<Output = T>) -> T {
-        let mut work = pin!(work);
-        loop {
-            let permit = self.acquire(ClientKind::Other).await;
-            if let Poll::Ready(outcome) = futures_util::poll!(&mut work) {
-                return outcome;
-            }
-            drop(permit);
-            futures_util::pending!();
-        }
-    }
-
     fn dispatch(self: &Arc<Self>, released: usize) {
         let mut queue = self.queue();
         queue.free += released;
@@ -188,8 +167,6 @@ impl Drop for Permit {
 
 #[cfg(test)]
 mod tests {
-    use std::sync::atomic::{AtomicUsize, Ordering};
-
     use futures_util::stream::FuturesUnordered;
     use futures_util::{FutureExt, StreamExt};
 
@@ -221,33 +198,6 @@ mod tests {
         drop(first);
         let order: Vec<usize> = FuturesUnordered::from_iter(clients).collect().await;
         assert_eq!(order, [4, 0, 8, 7, 5, 1, 2, 6, 3]);
-    }
-
-    #[tokio::test]
-    async fn work_that_is_ready_at_once_lets_another_task_run_and_work_that_waits_holds_no_permit() {
-        let (admission, done) = (Admission::new(NonZeroUsize::MIN), Arc::new(AtomicUsize::new(0)));
-        let (mut tasks, mut senders) = (tokio::task::JoinSet::new(), Vec::new());
-        let (started, mut starts) = tokio::sync::mpsc::channel(100);
-        for _ in 0..100 {
-            let (sender, response) = oneshot::channel::<()>();
-            let (admission, done, started) = (admission.clone(), done.clone(), started.clone());
-            let work = async move {
-                started.try_send(()).unwrap();
-                response.await.unwrap_err();
-                done.fetch_add(1, Ordering::Relaxed);
-            };
-            tasks.spawn(async move { admission.run_in_turns(work).await });
-            senders.push(sender);
-        }
-        for _ in &senders {
-            starts.recv().await;
-        }
-        drop(senders);
-        let seen = done.clone();
-        let before = tokio::spawn(async move { seen.load(Ordering::Relaxed) }).await.unwrap();
-        assert!(before < 10, "it has waited for {before}");
-        tasks.join_all().await;
-        assert_eq!((done.load(Ordering::Relaxed), admission.queue().free), (100, 1));
     }
 
     #[tokio::test(start_paused = true)]

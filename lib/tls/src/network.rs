@@ -55,6 +55,8 @@ pub struct TlsNetwork {
     spares: Arc<Spares>,
     /// Counts the handshakes of its ports.
     accepted: Arc<AtomicU64>,
+    /// Only for a master's HTTP port.
+    admission: Option<Arc<Admissions>>,
     /// Peers that speak TLS and were spoken to in plain text all the same.
     downgraded: Mutex<RecurringBy<String>>,
     fallback: Fallback,
@@ -75,19 +77,19 @@ impl TlsNetwork {
     }
 
     fn over(below: Arc<dyn Network>, current: Arc<Current>) -> Self {
-        let settings = &current.settings;
-        let permits = settings.handshake_threads.filter(|_| settings.purpose == Purpose::Api);
         let connector = Arc::new(Connector {
             below,
             current: current.clone(),
             initiated: AtomicU64::new(0),
             kind: Mutex::default(),
-            admission: permits.map(Admissions::new),
             abandoned: Arc::default(),
             peer_names: PeerNames::default(),
             threads: Arc::new(Threads::new(current.settings.handshake_threads)),
         });
+        let settings = &current.settings;
+        let permits = settings.handshake_threads.filter(|_| settings.purpose == Purpose::Api);
         TlsNetwork {
+            admission: permits.map(Admissions::new),
             current,
             spares: Spares::new(connector.clone()),
             connector,
@@ -104,6 +106,7 @@ impl TlsNetwork {
             connector: self.connector.clone(),
             spares: self.spares.clone(),
             accepted: self.accepted.clone(),
+            admission: self.admission.clone(),
             downgraded: Mutex::default(),
             fallback,
         }
@@ -227,7 +230,7 @@ impl Network for TlsNetwork {
                 below,
                 self.current.clone(),
                 self.accepted.clone(),
-                self.connector.admission.clone(),
+                self.admission.clone(),
                 self.connector.threads.clone(),
                 self.leniency().cloned(),
             )?;
@@ -322,8 +325,7 @@ impl Network for TlsNetwork {
     }
 
     fn handshake_delay(&self) -> Duration {
-        let admission = self.connector.admission.as_ref();
-        admission.map(|it| it.delay()).unwrap_or_default()
+        self.admission.as_ref().map(|it| it.delay()).unwrap_or_default()
     }
 
     fn tls_statistics(&self) -> Option<TlsStatistics> {
@@ -369,8 +371,6 @@ pub(crate) struct Connector {
     pub(crate) current: Arc<Current>,
     initiated: AtomicU64,
     kind: Mutex<ClientKind>,
-    /// Only for a master's HTTP port.
-    admission: Option<Arc<Admissions>>,
     abandoned: Arc<Abandoned>,
     peer_names: PeerNames,
     threads: Arc<Threads>,
@@ -379,14 +379,15 @@ pub(crate) struct Connector {
 impl Connector {
     pub(crate) async fn handshake(self: &Arc<Self>, stream: BoxStream, address: &str) -> io::Result<BoxStream> {
         // The few connections between replicas must not wait behind a flood on their port.
-        if let Some(admission) = &self.admission
-            && let Some(threads) = self.threads.handle()?
-        {
-            let (this, outgoing, address) = (self.clone(), admission.outgoing.clone(), address.to_owned());
-            let handshake = async move { outgoing.run_in_turns(this.handshake_here(stream, &address)).await };
-            return AbortOnDropHandle::new(threads.spawn(handshake)).await?;
-        }
-        self.handshake_here(stream, address).await
+        let threads = match self.current.settings.purpose {
+            Purpose::Api => self.threads.handle()?,
+            Purpose::Raft { .. } => None,
+        };
+        let Some(threads) = threads else {
+            return self.handshake_here(stream, address).await;
+        };
+        let (this, address) = (self.clone(), address.to_owned());
+        AbortOnDropHandle::new(threads.spawn(async move { this.handshake_here(stream, &address).await })).await?
     }
 
     fn kind(&self) -> MutexGuard<'_, ClientKind> {
