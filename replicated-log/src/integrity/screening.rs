@@ -173,7 +173,13 @@ impl Screening {
             sender, vote.leader_id.term, id.index
         )));
         }
-        self.guard.quarantine.check().map_err(unavailable)
+        self.guard.quarantine.check().map_err(unavailable)?;
+        // A leader that has restarted looks like a candidate to openraft, which would follow a second leader of its term.
+        // The histories differ from that leader's first command on.
+        match self.guard.store.vote().filter(|own| own.committed) {
+            Some(own) => rival(self.guard.node_id, vote, own),
+            None => Ok(()),
+        }
     }
 
     fn divergence(&self, vote: Vote, mut theirs: History) -> Option<String> {
@@ -192,7 +198,7 @@ impl Screening {
     }
 }
 
-/// Rejects a reply that names another leader of this leader's term, as an older image that leads alone can. openraft would
+/// Rejects a member's vote for another leader of this leader's term, which older images can elect. openraft would
 /// wait for ever to be deposed by that vote, and send the member nothing more. It would also take its snapshot for installed.
 pub(crate) fn rival(from: NodeId, own: Vote, theirs: Vote) -> Result<(), Status> {
     let (own, theirs) = (own.leader_id, theirs.leader_id);
