@@ -20,6 +20,8 @@ const STATUS_AGE: u64 = 100 * MILLISECOND;
 pub(crate) struct Reached {
     term: u64,
     pub(crate) last_log: Option<u64>,
+    /// Tells apart two images of which only one has synced its last entry.
+    applied: Option<u64>,
     committed_term: u64,
 }
 
@@ -27,6 +29,7 @@ impl Reached {
     pub(crate) fn advance(&mut self, status: &Status) {
         self.term = self.term.max(status.term);
         self.last_log = self.last_log.max(status.last_log);
+        self.applied = self.applied.max(status.applied.map(|it| it.index));
         self.committed_term = self.committed_term.max(committed_term(status));
     }
 }

@@ -46,6 +46,7 @@ impl Machine {
 
 impl Run {
     pub(crate) fn take_image(&mut self, host: HostId) {
+        self.note_reached(host);
         let machine = &mut self.machines[host];
         if self.faults.is_pending(AnyFault::OldImage) && machine.harm.is_none() && machine.status.applied.is_some() {
             machine.images.push(machine.image());

@@ -70,21 +70,26 @@ impl Run {
     /// The master of a machine dies at once, and is not restarted.
     pub(crate) fn kill(&mut self, host: HostId) {
         self.count(host);
+        self.note_reached(host);
         let machine = &mut self.machines[host];
         (machine.restart_at, machine.well_since) = (None, None);
         if let Some(process) = machine.process.take() {
             machine.stopped_at = now_micros();
-            // The sampler is not told of every step of the log.
-            if let Some((_, status)) = process
-                .master
-                .take()
-                .filter(|_| self.checks.identity.is_current(machine))
-            {
-                machine.reached.advance(&status.peek());
-            }
+            process.master.take();
             self.trace.numbers(now_micros(), "killed", &[host as u64]);
             self.scheduler.kill(host);
             self.lose_witness(host);
+        }
+    }
+
+    /// The sampler is not told of every step of the log.
+    pub(crate) fn note_reached(&mut self, host: HostId) {
+        let machine = &mut self.machines[host];
+        if self.checks.identity.is_current(machine)
+            && let Some(process) = &machine.process
+            && let Some((_, status)) = &*process.master.borrow()
+        {
+            machine.reached.advance(&status.peek());
         }
     }
 
