@@ -325,7 +325,9 @@ impl Network for TlsNetwork {
     }
 
     fn handshake_delay(&self) -> Duration {
-        self.admission.as_ref().map(|it| it.delay()).unwrap_or_default()
+        // Outgoing handshakes wait in no line, only for the threads.
+        let incoming = self.admission.as_ref().map(|it| it.delay());
+        incoming.unwrap_or_default().max(self.connector.threads.delay())
     }
 
     fn tls_statistics(&self) -> Option<TlsStatistics> {

@@ -4,14 +4,19 @@
 use std::io;
 use std::num::NonZeroUsize;
 use std::sync::{Mutex, PoisonError};
+use std::time::Duration;
 
 use tokio::runtime::{Builder, Handle, Runtime};
+use tokio::task::JoinHandle;
+use tokio::time::Instant;
 
 /// They start when they are first needed.
 #[derive(Debug)]
 pub(crate) struct Threads {
     count: Option<NonZeroUsize>,
     runtime: Mutex<Option<Runtime>>,
+    /// An empty task, and when it was queued.
+    probe: Mutex<Option<(JoinHandle<()>, Instant)>>,
 }
 
 impl Threads {
@@ -19,6 +24,7 @@ impl Threads {
         Threads {
             count,
             runtime: Mutex::default(),
+            probe: Mutex::default(),
         }
     }
 
@@ -32,6 +38,17 @@ impl Threads {
         }
         Ok(runtime.as_ref().map(|it| it.handle().clone()))
     }
+
+    /// How long the threads have been behind with the steps of handshakes. It shows from the second call on.
+    pub(crate) fn delay(&self) -> Duration {
+        let mut probe = self.probe.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some((_, queued_at)) = probe.as_ref().filter(|(task, _)| !task.is_finished()) {
+            return queued_at.elapsed();
+        }
+        let runtime = self.runtime.lock().unwrap_or_else(PoisonError::into_inner);
+        *probe = runtime.as_ref().map(|it| (it.spawn(async {}), Instant::now()));
+        Duration::ZERO
+    }
 }
 
 impl Drop for Threads {
@@ -39,5 +56,25 @@ impl Drop for Threads {
         if let Some(runtime) = self.runtime.get_mut().unwrap_or_else(PoisonError::into_inner).take() {
             runtime.shutdown_background();
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn the_delay_grows_while_the_threads_are_busy() {
+        let (threads, second) = (Threads::new(Some(NonZeroUsize::MIN)), Duration::from_secs(1));
+        let handle = threads.handle().unwrap().unwrap();
+        let (release, released) = std::sync::mpsc::sync_channel(1);
+        handle.spawn(async move { released.recv() });
+        for seconds in 0..3 {
+            assert_eq!(threads.delay(), seconds * second);
+            tokio::time::advance(second).await;
+        }
+        release.send(()).unwrap();
+        handle.spawn(async {}).await.unwrap();
+        assert_eq!(threads.delay(), Duration::ZERO);
     }
 }
