@@ -16,7 +16,7 @@ use futures_util::future::join_all;
 use planted::{Bug, is_planted};
 use seams::{Peek, Seams};
 use tokio::sync::watch;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use self::decision::{Decision, Obstacle, Responses, Situation, Stored, join_error};
 pub(crate) use self::joining::LAG_MAX;
@@ -77,6 +77,7 @@ pub(crate) async fn begin(start: &Start) -> Result<(), StartError> {
         true => config.join.is_empty() && config.initial_members.len() == 1,
         false => is_only_voter(start),
     };
+    let mut listens_until = Instant::now();
     if is_alone && config.repair.is_some() {
         let is_local = config
             .advertise
@@ -87,6 +88,7 @@ pub(crate) async fn begin(start: &Start) -> Result<(), StartError> {
         } else {
             LISTEN_TIME
         };
+        listens_until += limit;
         if timeout(limit, start.callers.any()).await.is_err() && !is_empty && config.join.is_empty() {
             return Ok(());
         }
@@ -96,7 +98,14 @@ pub(crate) async fn begin(start: &Start) -> Result<(), StartError> {
     }
     let deadline = Instant::now() + JOIN_TIMEOUT;
     loop {
-        let obstacles = carry_out(start, decide(start).await?).await?;
+        let is_early = Instant::now() < listens_until;
+        let decision = decide(start).await?;
+        // The first caller may be outdated too, or have exited, so the others get all of their time.
+        if is_early && matches!(decision, Decision::Resume { .. } | Decision::Bootstrap(_)) {
+            sleep_until(listens_until).await;
+            continue;
+        }
+        let obstacles = carry_out(start, decision).await?;
         if config.join.is_empty() || store.cluster().is_some() {
             return Ok(());
         }
