@@ -114,7 +114,7 @@ impl Base {
             gate: Arc::new(Gate::new(transport.clone())),
             tunnels: Tunnels::new(transport.clone()),
             sender: Arc::new(sender),
-            origin: Origin::new(opened.is_restore, published.restore()),
+            origin: Origin::new(opened.is_restore, &published),
             versions: Versions::new(&config, published.version()),
             board: Arc::new(Board::new(&config)),
             config: Arc::new(config),

@@ -10,6 +10,7 @@ use seams::Peek;
 use tokio::sync::watch;
 
 use crate::config::ReplicaConfig;
+use crate::raft::applied::Published;
 use crate::status::Status;
 use crate::storage::directory::Directory;
 use crate::storage::log_store::ClusterId;
@@ -24,16 +25,21 @@ const RETRY_PAUSE: Duration = Duration::from_secs(10);
 pub(crate) struct Origin {
     /// At the start, before the log is replayed.
     is_marked: bool,
+    is_applied: watch::Receiver<bool>,
     applied: watch::Receiver<Option<Restore>>,
 }
 
 impl Origin {
-    pub(crate) fn new(is_marked: bool, applied: watch::Receiver<Option<Restore>>) -> Origin {
-        Origin { is_marked, applied }
+    pub(crate) fn new(is_marked: bool, published: &Published) -> Origin {
+        Origin {
+            is_marked,
+            is_applied: published.is_restore(),
+            applied: published.restore(),
+        }
     }
 
     pub(crate) fn is_restore(&self) -> bool {
-        (self.is_marked || self.applied.peek().is_some()) && !planted::OperationBug::RestoreYields.is_injected()
+        (self.is_marked || *self.is_applied.peek()) && !planted::OperationBug::RestoreYields.is_injected()
     }
 
     pub(crate) fn to_wire(&self, status: &Status) -> Option<proto::Restore> {

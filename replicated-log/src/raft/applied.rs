@@ -21,6 +21,7 @@ pub(crate) struct Published {
     pub(crate) hashes: Hashes,
     version: watch::Sender<u32>,
     restore: watch::Sender<Option<Restore>>,
+    is_restore: watch::Sender<bool>,
 }
 
 impl Published {
@@ -34,11 +35,19 @@ impl Published {
         self.restore.subscribe()
     }
 
+    /// See [`StateMachine::is_restore`](crate::StateMachine::is_restore).
+    pub(crate) fn is_restore(&self) -> watch::Receiver<bool> {
+        self.is_restore.subscribe()
+    }
+
     /// Called after entries are applied.
     pub(super) fn observe(&self, machine: &dyn AnyMachine) {
         let version = machine.version();
         if version != *self.version.peek() {
             self.version.send_replace(version);
+        }
+        if !*self.is_restore.peek() && machine.is_restore() {
+            self.is_restore.send_replace(true);
         }
         if self.restore.peek().is_none()
             && let Some(restore) = machine.restore()

@@ -24,6 +24,7 @@ pub(crate) trait AnyMachine: Send + Sync {
     fn install(&mut self, upto: LogPosition, view: View);
     fn version(&self) -> u32;
     fn restore(&self) -> Option<Restore>;
+    fn is_restore(&self) -> bool;
     fn state_hash(&self) -> Option<u128>;
     fn format(&self) -> ViewFormat;
 }
@@ -66,6 +67,10 @@ impl<S: StateMachine> AnyMachine for Typed<S> {
 
     fn restore(&self) -> Option<Restore> {
         self.0.restore()
+    }
+
+    fn is_restore(&self) -> bool {
+        self.0.is_restore()
     }
 
     fn state_hash(&self) -> Option<u128> {

@@ -56,6 +56,12 @@ pub trait StateMachine: Send + Sync + 'static {
         None
     }
 
+    /// The same as soon as the copy is complete, if that is before it has its id. The commit of an entry is recorded with the next
+    /// one, so a replica that crashes at once does not replay the entry that has set [`StateMachine::restore`].
+    fn is_restore(&self) -> bool {
+        self.restore().is_some()
+    }
+
     /// A hash of the state, which the replicas compare. Called after every entry, so it must be cheap.
     fn state_hash(&self) -> Option<u128> {
         None

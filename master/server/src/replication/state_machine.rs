@@ -401,6 +401,10 @@ impl StateMachine for ReplicatedRegistry {
         Some(replicated_log::Restore::new(lineage.next()?, lineage.next()?))
     }
 
+    fn is_restore(&self) -> bool {
+        (self.registry.restoration()).is_some_and(|it| it.cluster_id.is_some() && self.registry.is_restored())
+    }
+
     fn install(&mut self, upto: LogPosition, view: Registry) {
         self.keep_up_with(view.cluster_version());
         self.registry = view;
