@@ -6,6 +6,7 @@
 //! * writes of registers have an unknown outcome and no condition, and reads are left out;
 //! * tasks that changed are left out for good, except that they must not start again;
 //! * so are reservations and volumes that changed, if the masters have not noticed the rollback;
+//! * a reservation whose release may be lost is left out once its writer adds to it;
 //! * the numbers of the log go back, so replica samples, event streams and ZooKeeper sessions count only if they begin later.
 
 use std::borrow::Cow;
@@ -112,12 +113,29 @@ fn interrupted_drains(facts: &Facts<'_>, lost: &Range<Micros>) -> Vec<Record> {
     drains.into_iter().map(deactivation).collect()
 }
 
+/// For each reservation whose release may be lost, when its writer reserved again. That adds to what is still there.
+fn blind_reservations<'a>(facts: &Facts<'a>, lost: &Range<Micros>) -> BTreeMap<&'a str, Micros> {
+    let (mut released, mut blind) = (BTreeSet::new(), BTreeMap::new());
+    let calls = facts.calls.iter().map(|call| call.is);
+    for call in calls.filter(|it| it.latest() >= lost.start && !it.is_refused()) {
+        let Operation::Write { object, value } = &call.operation else {
+            continue;
+        };
+        if call.called <= lost.end {
+            released.extend((value.is_empty() && object.starts_with("reservation/")).then_some(object));
+        } else if released.remove(object) && !value.is_empty() {
+            blind.insert(object.as_str(), call.called);
+        }
+    }
+    blind
+}
+
 /// The filter for the part after the time `lost`.
 struct After<'a> {
     lost: Range<Micros>,
     changed: BTreeSet<TaskKey<'a>>,
-    /// The registers whose operations may count twice.
-    repeated: BTreeSet<&'a str>,
+    /// The registers whose operations may count twice, or add to an unknown amount, and from when.
+    uncertain: BTreeMap<&'a str, Micros>,
     /// The calls that may be lost. As compare-and-sets they would form chains, each of which the search has to try.
     calls: BTreeSet<u64>,
     /// The probe's first write to the restored cluster. A restore waits for all its members, and clients follow it only after a
@@ -129,13 +147,15 @@ struct After<'a> {
 
 impl<'a> After<'a> {
     fn new(facts: &Facts<'a>, lost: Range<Micros>, is_undetected: bool) -> After<'a> {
-        let (mut changed, mut calls, mut repeated) = (BTreeSet::new(), BTreeSet::new(), BTreeSet::new());
+        let (mut changed, mut calls) = (BTreeSet::new(), BTreeSet::new());
+        let mut uncertain = blind_reservations(facts, &lost);
         let overlaps = |call: &Call| call.called <= lost.end && call.latest() >= lost.start;
         for call in facts.calls.iter().filter(|it| it.is.is_write() && overlaps(it.is)) {
             changed.extend(tasks_of(&call.is.operation));
             calls.insert(call.is.id);
             let is_on_agent = |object: &&str| ["reservation/", "volume/"].iter().any(|it| object.starts_with(it));
-            repeated.extend(register_of(&call.is.operation).filter(|it| is_undetected && is_on_agent(it)));
+            let repeated = register_of(&call.is.operation).filter(|it| is_undetected && is_on_agent(it));
+            uncertain.extend(repeated.map(|it| (it, 0)));
         }
         for (_, seen, sight) in facts.sights() {
             let is_news = match sight {
@@ -155,7 +175,7 @@ impl<'a> After<'a> {
             lost,
             changed,
             calls,
-            repeated,
+            uncertain,
             fresh: BTreeSet::new(),
         }
     }
@@ -176,8 +196,9 @@ impl<'a> After<'a> {
         if let Operation::Launch { framework, tasks, .. } = &mut call.operation {
             tasks.retain(|task| !self.changed.contains(&(framework.as_str(), task.as_str())));
         }
-        let is_repeated = register_of(&call.operation).is_some_and(|it| self.repeated.contains(it));
-        if is_repeated || tasks_of(&call.operation).iter().any(|it| self.changed.contains(it)) {
+        let since = register_of(&call.operation).and_then(|it| self.uncertain.get(it));
+        let is_uncertain = since.is_some_and(|since| call.latest() >= *since);
+        if is_uncertain || tasks_of(&call.operation).iter().any(|it| self.changed.contains(it)) {
             return false;
         }
         if call.latest() < self.lost.start || call.called > self.lost.end {
@@ -342,6 +363,26 @@ mod tests {
             story.record(rollback.into());
             story.read("reservation/a/role", "2");
             assert_eq!(violated(&story), expected);
+        }
+    }
+
+    #[test]
+    fn a_reservation_adds_up_only_after_a_release_that_may_be_lost() {
+        let write = |story: &mut Story, value| {
+            let call = story.write("reservation/a/role", value);
+            story.ok(call, "");
+        };
+        let cases = [
+            (&["1", ""][..], &["3"][..], &[][..]),
+            (&["1", ""], &[], &REGISTERS),
+            (&["1", ""], &["", "3"], &REGISTERS),
+            (&["1"], &["3"], &REGISTERS),
+        ];
+        for (lost, later, expected) in cases {
+            let mut story = restored(|story| lost.iter().for_each(|it| write(story, it)));
+            later.iter().for_each(|it| write(&mut story, it));
+            story.read("reservation/a/role", "4");
+            assert_eq!(violated(&story), expected, "{lost:?} {later:?}");
         }
     }
 
