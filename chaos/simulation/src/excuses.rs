@@ -120,6 +120,9 @@ excuses! {
     _LATE_LAUNCH = "late-launch",
         "If it starts after all, the leader kills it.",
         OF_TASKS, "a task that starts after it was reported as unreachable or lost", "until it is killed";
+    _LOST_DENIAL = "lost-denial",
+        "An Apache Mesos agent may start a task that it has just reported as dropped",
+        &["updates-in-order"], "that report", "if no master has acknowledged it";
     _AGENT_ENDED = "agent-ended",
         "A task and its pending updates end with their agent",
         OF_TASKS, "the tasks of that agent", "from its end";

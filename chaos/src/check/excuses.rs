@@ -6,6 +6,8 @@ pub(super) const ROLLBACK: &str = "rollback";
 pub(super) const AGENT_LOST: &str = "agent-lost";
 /// The task started while its agent was unreachable, and has ended since.
 pub(super) const LATE_LAUNCH: &str = "late-launch";
+/// An agent like Apache's has started a task whose denial no leader had committed.
+pub(super) const LOST_DENIAL: &str = "lost-denial";
 /// The task's agent has ended, or an operator has removed it.
 pub(super) const AGENT_ENDED: &str = "agent-ended";
 /// The task's framework was removed.
@@ -24,6 +26,7 @@ pub const EXCUSES: &[&str] = &[
     ROLLBACK,
     AGENT_LOST,
     LATE_LAUNCH,
+    LOST_DENIAL,
     AGENT_ENDED,
     FRAMEWORK_REMOVED,
     NOT_RECONNECTED,

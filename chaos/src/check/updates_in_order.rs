@@ -4,14 +4,16 @@
 //! the one before it on the same agent was seen earlier, by this scheduler or another one of the framework; and a
 //! scheduler that saw an update sees none of those before it again, once they were acknowledged before it was made.
 //! Repetitions of the newest are legal: delivery is at least once. That it does not have a task an agent says once each time it is asked, and a
-//! master that did not hear it asks again. But what it has denied it must not start.
+//! master that did not hear it asks again. But what it has denied it must not start, unless it is like Apache's.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::Rule;
+use super::excuses::LOST_DENIAL;
 use super::facts::Facts;
 use super::tasks::{Report, TaskKey, reports, updates};
 use super::verdict::{Finding, Findings};
+use crate::history::note::Note;
 
 /// What an agent says of a task that it does not have.
 const DENIED: &str = "TASK_DROPPED";
@@ -35,6 +37,10 @@ fn judge(facts: &Facts<'_>) -> Finding {
             .or_insert((report.agent, report.task, chain.len()));
         chain.push(report);
     }
+    let ignores_denials = |agent: &str| {
+        let mut notes = facts.notes();
+        notes.any(|(_, note)| matches!(note, Note::DenialIgnored { agent: it } if it == agent))
+    };
     let mut seen: BTreeSet<&str> = BTreeSet::new();
     // The newest update that each observer saw of each task: its place and line.
     let mut newest: BTreeMap<(&str, &str, TaskKey<'_>), (usize, usize)> = BTreeMap::new();
@@ -56,7 +62,10 @@ fn judge(facts: &Facts<'_>) -> Finding {
                 "{} of task {task} of {framework} was seen before {}, which its agent generated earlier",
                 update.state, before.state
             );
-            findings.violated(what, [before.line, update.line]);
+            match before.state == DENIED && !before.call.is_acknowledged() && ignores_denials(agent) {
+                true => findings.excuse(LOST_DENIAL),
+                false => findings.violated(what, [before.line, update.line]),
+            }
         }
         seen.insert(update.uuid);
         let last = newest
@@ -123,6 +132,21 @@ mod tests {
             } else {
                 assert_eq!(violated(&verdict).len(), 1);
             }
+        }
+    }
+
+    #[test]
+    fn an_agent_like_apaches_may_start_a_task_whose_denial_was_lost() {
+        for (agent, is_acknowledged, is_violated) in [("a", false, false), ("a", true, true), ("b", false, true)] {
+            let mut story = Story::default();
+            let denial = story.report("a", "t", "TASK_DROPPED", "u1");
+            if is_acknowledged {
+                story.ok(denial, "");
+            }
+            story.saw(agent, Note::DenialIgnored { agent: agent.into() }.to_sight());
+            story.report("a", "t", "TASK_STARTING", "u2");
+            story.saw("s", Story::updated("t", "TASK_STARTING", "u2"));
+            assert_eq!(matches!(story.judge(&RULE), Finding::Violated { .. }), is_violated);
         }
     }
 

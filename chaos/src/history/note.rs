@@ -19,6 +19,8 @@ pub(crate) enum Note {
     AgentAway { host: String },
     /// It runs again.
     AgentBack { host: String },
+    /// This hollow agent, which behaves like Apache's, starts a task that it has denied.
+    DenialIgnored { agent: String },
     /// From this time until the note, the run lacked CPU time.
     Starved { since: Micros },
     /// See [`Rollback`].

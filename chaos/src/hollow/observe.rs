@@ -8,6 +8,7 @@ use libprocess::Upid;
 use proto::internal::StatusUpdate;
 
 use super::agent::TaskKey;
+use crate::history::note::Note;
 use crate::history::{CallId, Operation, Outcome, Recorder, Sight};
 use crate::workload::hex;
 
@@ -63,6 +64,11 @@ impl Observer<'_> {
             framework: task.0.to_string(),
             task: task.1.to_string(),
         });
+    }
+
+    pub(super) fn denial_ignored(&self, name: &str, agent: &str) {
+        let agent = agent.to_owned();
+        self.saw(name, || Note::DenialIgnored { agent }.to_sight());
     }
 
     pub(super) fn executor_replaced(&self, name: &str, agent: &str, executor: &(String, String)) {

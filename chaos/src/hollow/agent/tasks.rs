@@ -76,6 +76,9 @@ impl HollowAgent {
         if !self.deduplicates && !self.operations.has(&info.resources) {
             return vec![self.dropped(framework_id, &info.task_id, Reason::ResourcesUnknown, around)];
         }
+        if !self.deduplicates && self.denied.contains(&key) {
+            around.observer.denial_ignored(&self.info.hostname, &own_id.value);
+        }
         around.observer.started(&self.info.hostname, &own_id.value, &key);
         self.frameworks
             .entry(Arc::clone(&key.0))
