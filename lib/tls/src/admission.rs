@@ -1,8 +1,8 @@
 //! The order in which a port starts handshakes when more clients arrive than it can serve.
 //!
 //! The reply to a client's first message costs most. A few of those run at a time, so that handshakes which have begun finish
-//! first. Each [`ClientKind`] waits in a line of its own, and the lines take turns, so an operator overtakes a fleet. Within a
-//! line the oldest and the newest take turns.
+//! first. Each [`ClientKind`] waits in a line of its own. The lines of fleets take turns, and HTTP clients wait for neither. Within
+//! a line the oldest and the newest take turns.
 
 use std::collections::VecDeque;
 use std::num::NonZeroUsize;
@@ -55,6 +55,8 @@ pub(crate) struct Admissions {
     /// Agents pass this one first.
     pub(crate) unfinished: Arc<Admission>,
     pub(crate) first_step: Arc<Admission>,
+    /// In place of `first_step` for HTTP clients, which have one thread of their own.
+    pub(crate) http: Arc<Admission>,
 }
 
 impl Admissions {
@@ -62,13 +64,15 @@ impl Admissions {
         Arc::new(Admissions {
             unfinished: Admission::new(UNFINISHED_MAX),
             first_step: Admission::new(threads),
+            http: Admission::new(NonZeroUsize::MIN),
         })
     }
 
     pub(crate) fn waiting(&self) -> usize {
-        self.unfinished.waiting() + self.first_step.waiting()
+        self.unfinished.waiting() + self.first_step.waiting() + self.http.waiting()
     }
 
+    /// Of agents.
     pub(crate) fn delay(&self) -> Duration {
         self.unfinished.delay().max(self.first_step.delay())
     }

@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use std::future::poll_fn;
 use std::io::{self, ErrorKind};
 use std::net::{IpAddr, SocketAddr};
+use std::num::NonZeroUsize;
 use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -21,6 +22,7 @@ use tokio::sync::oneshot;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until, timeout, timeout_at};
 use tokio_openssl::SslStream;
+use tokio_util::task::AbortOnDropHandle;
 use tracing::{debug, warn};
 
 use crate::admission::{Admissions, ClientKind, UNFINISHED_TIME};
@@ -64,15 +66,23 @@ const RAFT_ROOM: Room = Room {
 /// `None` for a connection on which nothing came: a port check, or a replica that watches whether this one lives.
 type Opened = io::Result<Option<BoxStream>>;
 
+/// What the handshakes of a port share.
 #[derive(Debug)]
-pub(crate) struct TlsListener {
-    below: Box<dyn Listener>,
+struct Port {
     current: Arc<Current>,
     /// Counts completed handshakes.
     accepted: Arc<AtomicU64>,
-    room: Room,
     /// Only on a master's HTTP port.
     admission: Option<Arc<Admissions>>,
+    /// There, all but HTTP clients move to these threads. Thousands of outgoing handshakes can keep them seconds behind.
+    fleet_threads: Option<Handle>,
+}
+
+#[derive(Debug)]
+pub(crate) struct TlsListener {
+    below: Box<dyn Listener>,
+    port: Arc<Port>,
+    room: Room,
     leniency: Option<Arc<Leniency>>,
     waiting_max: usize,
     handshakes: JoinSet<((Instant, SocketAddr), Opened)>,
@@ -80,7 +90,7 @@ pub(crate) struct TlsListener {
     under_way: BTreeMap<(Instant, SocketAddr), oneshot::Sender<()>>,
     last_success: Instant,
     runtime: Handle,
-    _threads: Arc<Threads>,
+    _threads: (Threads, Arc<Threads>),
     refused: RecurringBy<(IpAddr, String)>,
 }
 
@@ -94,28 +104,36 @@ impl TlsListener {
         leniency: Option<Arc<Leniency>>,
     ) -> io::Result<Self> {
         let (open_files, _) = getrlimit(Resource::RLIMIT_NOFILE)?;
+        let own_thread = Threads::new(admission.as_ref().map(|_| NonZeroUsize::MIN));
+        let (runtime, fleet_threads) = match own_thread.handle()? {
+            Some(own) => (own, threads.handle()?),
+            None => (threads.handle()?.unwrap_or_else(Handle::current), None),
+        };
         Ok(TlsListener {
             below,
-            admission,
             leniency,
             waiting_max: usize::try_from(open_files / 4).map_or(WAITING_MAX, |it| it.min(WAITING_MAX)),
             room: match current.settings.purpose {
                 Purpose::Api => API_ROOM,
                 Purpose::Raft { .. } => RAFT_ROOM,
             },
-            current,
-            accepted,
+            port: Arc::new(Port {
+                current,
+                accepted,
+                admission,
+                fleet_threads,
+            }),
             handshakes: JoinSet::new(),
             under_way: BTreeMap::new(),
             last_success: Instant::now(),
-            runtime: threads.handle()?.unwrap_or_else(Handle::current),
-            _threads: threads,
+            runtime,
+            _threads: (own_thread, threads),
             refused: RecurringBy::default(),
         })
     }
 
     fn places(&self) -> usize {
-        let waiting = self.admission.as_ref().map_or(0, |it| it.waiting());
+        let waiting = self.port.admission.as_ref().map_or(0, |it| it.waiting());
         self.room.places + waiting.min(self.waiting_max)
     }
 
@@ -160,20 +178,15 @@ impl TlsListener {
         let key = (Instant::now(), peer);
         let (place, displaced) = oneshot::channel();
         self.under_way.insert(key, place);
-        let (current, accepted, admission) = (self.current.clone(), self.accepted.clone(), self.admission.clone());
-        let is_needed = |it: &Arc<Leniency>| !current.settings.accepts_plain(peer.ip()) && it.is_enabled();
+        let port = self.port.clone();
+        let is_needed = |it: &Arc<Leniency>| !port.current.settings.accepts_plain(peer.ip()) && it.is_enabled();
         let leniency = self.leniency.clone().filter(is_needed);
-        let opening = async move {
-            (
-                key,
-                open(&current, &accepted, admission, leniency, stream, peer, displaced).await,
-            )
-        };
+        let opening = async move { (key, open(port, leniency, stream, peer, displaced).await) };
         self.handshakes.spawn_on(opening, &self.runtime);
     }
 
     fn report(&mut self, peer: SocketAddr, error: &io::Error) {
-        self.current.misconfigured.note(peer.ip(), error);
+        self.port.current.misconfigured.note(peer.ip(), error);
         if error.kind() == ErrorKind::InvalidData && self.refused.is_due_at_once(&(peer.ip(), error.to_string())) {
             let port = self.below.local_addr().ok().map(|address| address.port());
             warn!(%peer, port, %error, "rejected a connection");
@@ -194,17 +207,15 @@ impl Listener for TlsListener {
 }
 
 async fn open(
-    current: &Current,
-    accepted: &AtomicU64,
-    admission: Option<Arc<Admissions>>,
+    port: Arc<Port>,
     leniency: Option<Arc<Leniency>>,
     mut stream: BoxStream,
     address: SocketAddr,
     mut displaced: oneshot::Receiver<()>,
 ) -> Opened {
-    let mut deadline = Instant::now() + HANDSHAKE_TIMEOUT;
+    let deadline = Instant::now() + HANDSHAKE_TIMEOUT;
     let peer = address.ip();
-    let accepts_plain = current.settings.accepts_plain(peer) || leniency.is_some();
+    let accepts_plain = port.current.settings.accepts_plain(peer) || leniency.is_some();
     let plain = |stream: BoxStream| match &leniency {
         Some(leniency) => leniency.track(WeakPeer::Client(address), stream),
         None => stream,
@@ -220,17 +231,39 @@ async fn open(
     if first != TLS_HANDSHAKE && accepts_plain {
         return Ok(Some(plain(Box::new(stream))));
     }
+    let (kind, left) = (
+        ClientKind::of(stream.peek()),
+        deadline.saturating_duration_since(Instant::now()),
+    );
+    let threads = port.fleet_threads.clone().filter(|_| kind != ClientKind::Http);
+    let securing = Box::pin(secure(port, stream, peer, (first, kind), left, displaced));
+    match threads {
+        Some(threads) => AbortOnDropHandle::new(threads.spawn(securing)).await?,
+        None => securing.await,
+    }
+}
+
+/// `left` is the time for the handshake, without its wait for [`Admissions`].
+async fn secure(
+    port: Arc<Port>,
+    mut stream: Connection<BoxStream>,
+    peer: IpAddr,
+    (first, kind): (u8, ClientKind),
+    left: Duration,
+    mut displaced: oneshot::Receiver<()>,
+) -> Opened {
     let evicted = || refusal("too many handshakes are in progress, and this was the oldest");
     let (mut unfinished, mut permit) = (None, None);
-    if let Some(admission) = admission.filter(|_| first == TLS_HANDSHAKE) {
-        let (queued_at, kind) = (Instant::now(), ClientKind::of(stream.peek()));
+    if let Some(admission) = port.admission.as_ref().filter(|_| first == TLS_HANDSHAKE) {
         let admitted = async {
-            let unfinished = if kind == ClientKind::Agent {
-                admission.unfinished.acquire(kind).await
-            } else {
-                None
-            };
-            (unfinished, admission.first_step.acquire(kind).await)
+            match kind {
+                ClientKind::Http => (None, admission.http.acquire(kind).await),
+                ClientKind::Agent => (
+                    admission.unfinished.acquire(kind).await,
+                    admission.first_step.acquire(kind).await,
+                ),
+                ClientKind::Other => (None, admission.first_step.acquire(kind).await),
+            }
         };
         (unfinished, permit) = tokio::select! {
             biased;
@@ -239,12 +272,11 @@ async fn open(
             () = stream.closed() => return Ok(None),
             permits = admitted => permits,
         };
-        deadline += queued_at.elapsed();
     }
     let opening = async {
         if first == TLS_HANDSHAKE {
             // Boxed: thousands of waiting clients need no room for it.
-            let mut handshake = Box::pin(handshake(current, stream, peer));
+            let mut handshake = Box::pin(handshake(&port.current, stream, peer));
             // The permit lasts until the handshake first waits for its peer.
             let step = poll_fn(|context| {
                 let _permit = permit.take();
@@ -257,7 +289,7 @@ async fn open(
                 Ok(outcome) => outcome?,
                 Err(_) => step.await?,
             };
-            accepted.fetch_add(1, Ordering::Relaxed);
+            port.accepted.fetch_add(1, Ordering::Relaxed);
             return Ok(Some(stream));
         }
         let length = TLS_ONLY.len();
@@ -268,7 +300,7 @@ async fn open(
     };
     tokio::select! {
         biased;
-        ended = timeout_at(deadline, displaced) => Err(match ended {
+        ended = timeout(left, displaced) => Err(match ended {
             Ok(_) => evicted(),
             Err(_) => refusal(format!("the handshake timed out after {HANDSHAKE_TIMEOUT:?}")),
         }),

@@ -57,6 +57,12 @@ pub fn over(real: Seams, folder: Option<&str>, port: Authority) -> Result<Seams>
     let Some(folder) = folder.map(Path::new) else {
         return Ok(real);
     };
+    let network = network(&real, folder, port)?;
+    Ok(real.with_network(Arc::new(network)))
+}
+
+/// The network of [`over`].
+pub fn network(real: &Seams, folder: &Path, port: Authority) -> Result<TlsNetwork> {
     let (identity, ca_file) = (port.identity(folder), port.ca_file(folder));
     let settings = match port {
         Authority::Api => {
@@ -69,6 +75,5 @@ pub fn over(real: Seams, folder: Option<&str>, port: Authority) -> Result<Seams>
         }
         Authority::Raft => Settings::raft(identity, ca_file),
     };
-    let network = TlsNetwork::new(real.network.clone(), settings)?;
-    Ok(real.with_network(Arc::new(network)))
+    Ok(TlsNetwork::new(real.network.clone(), settings)?)
 }

@@ -121,6 +121,8 @@ impl EncryptionFlags {
             let address = config.advertise_ip.unwrap_or(config.ip).to_string();
             let name = config.hostname.as_ref().filter(|_| api.is_known_by_name());
             api.advertise(name.unwrap_or(&address));
+            // Its probes of the leader, and the requests that it forwards, must not wait for a fleet.
+            api.declare_http_client();
             seams.network = api.clone();
         }
         if let Some((raft, (host, _))) = raft.as_ref().zip(config.raft_address().rsplit_once(':')) {

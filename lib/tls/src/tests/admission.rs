@@ -7,14 +7,17 @@ use std::sync::Mutex;
 use std::task::{Context, Poll};
 
 use futures_util::FutureExt;
-use futures_util::future::{BoxFuture, try_join_all};
+use futures_util::future::{BoxFuture, try_join, try_join_all};
 use seams::{BoxStream, Listener};
 use tokio::io::{AsyncRead, ReadBuf};
 use tokio::net::TcpStream;
 
 use super::*;
-use crate::admission::ClientKind;
+use crate::admission::{Admissions, ClientKind};
+use crate::listener::TlsListener;
+use crate::reload::Current;
 use crate::stream::Connection;
+use crate::threads::Threads;
 
 fn with_one_thread(pki: &Pki) -> Settings {
     changed(&pki.api("a", "127.0.0.1"), |own| {
@@ -118,6 +121,28 @@ async fn a_client_is_taken_for_the_kind_that_it_has_declared_and_its_handshake_s
         assert_eq!(tokio::join!(client.connect(&silent), hello).1, kind);
         assert_eq!(ask(&client, &target, "hello").await.unwrap(), "hello");
     }
+}
+
+#[tokio::test]
+async fn an_http_client_is_served_while_the_threads_of_the_fleet_are_busy() {
+    let pki = Pki::new();
+    let (settings, threads) = (pki.api("a", "127.0.0.1"), Threads::new(Some(NonZeroUsize::MIN)));
+    let (agent, operator) = (network(&settings), network(&settings));
+    operator.declare_http_client();
+    let (release, released) = std::sync::mpsc::sync_channel(1);
+    threads.handle().unwrap().unwrap().spawn(async move { released.recv() });
+    let below = TokioNetwork.listen(([127, 0, 0, 1], 0).into()).await.unwrap();
+    let address = below.local_addr().unwrap().to_string();
+    let (current, admissions) = (Current::load(settings).unwrap(), Admissions::new(NonZeroUsize::MIN));
+    let mut port = TlsListener::new(below, current, Arc::default(), Some(admissions), threads.into(), None).unwrap();
+    let mut waiting = agent.connect(&address);
+    tokio::select! {
+        biased;
+        _ = &mut waiting => panic!("the agent's handshake has left its threads"),
+        served = try_join(operator.connect(&address), port.accept()) => drop(served.unwrap()),
+    }
+    release.send(()).unwrap();
+    try_join(waiting, port.accept()).await.unwrap();
 }
 
 #[tokio::test]

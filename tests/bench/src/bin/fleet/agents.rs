@@ -168,7 +168,7 @@ pub(crate) async fn serve() -> Result<()> {
 }
 
 async fn serve_hollow(plan: &Plan, lines: impl Iterator<Item = std::io::Result<String>>) -> Result<()> {
-    let masters = master_list(&plan.masters, plan.operator.as_deref())?;
+    let masters = master_list(&plan.masters, plan.operator.as_deref(), false)?;
     let identity = |(ip, folder): &(Ipv4Addr, PathBuf)| {
         let credential = Credential::read(&folder.join("credential"))?;
         let own = masters.clone().with_network(Arc::new(Port::with_identity(folder)?));

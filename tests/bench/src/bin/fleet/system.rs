@@ -52,12 +52,16 @@ pub(crate) struct System {
     _cgroups: Vec<Cgroup>,
 }
 
-pub(crate) fn master_list(addresses: &str, identity: Option<&Path>) -> Result<MasterList> {
+/// Frameworks and operators offer HTTP/1.1, as most HTTP libraries do. Apache's agents offer nothing.
+pub(crate) fn master_list(addresses: &str, identity: Option<&Path>, offers_http: bool) -> Result<MasterList> {
     let masters: MasterList = addresses.parse()?;
     let Some(folder) = identity else { return Ok(masters) };
-    let network = secured::seams(folder.to_str(), Authority::Api)?.network;
+    let network = secured::network(&Seams::real(), folder, Authority::Api)?;
+    if offers_http {
+        network.declare_http_client();
+    }
     Ok(masters
-        .with_network(network)
+        .with_network(Arc::new(network))
         .with_credential(Some(Credential::read(&folder.join("credential"))?)))
 }
 
@@ -71,7 +75,7 @@ fn identity(site: &Site, kind: Kind, principal: &str) -> Option<PathBuf> {
 }
 
 fn masters(site: &Site, kind: Kind, principal: &str) -> Result<MasterList> {
-    master_list(&addresses(site, kind), identity(site, kind, principal).as_deref())
+    master_list(&addresses(site, kind), identity(site, kind, principal).as_deref(), true)
 }
 
 fn install(site: &Site, cgroups: &[Cgroup]) -> Result<Vec<Disk>> {
