@@ -113,7 +113,7 @@ pub trait Network: Send + Sync + Debug + 'static {
     /// waits for a whole fleet.
     fn declare_agent(&self) {}
 
-    /// How long the oldest client has been waiting for this process to begin its handshake.
+    /// How far this process is behind with the handshakes of a fleet, in either direction.
     fn handshake_delay(&self) -> Duration {
         Duration::ZERO
     }
