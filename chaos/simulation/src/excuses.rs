@@ -114,6 +114,9 @@ excuses! {
         "A flipped bit in memory is served until the next snapshot or scrub, which restarts the master.",
         &[SAME_STATE, BACKUP_READABLE, LIVENESS], "that master's state, and 10 s of the bound on writes", "until it restarts";
     // The checkers of the history apply these by themselves.
+    _LOST_RELEASE = "lost-release",
+        "If that is the release of a reservation, the next reservation adds to it.",
+        &["acknowledged-registers-kept", "linearizable-registers"], "that reservation", "from when its writer reserves again";
     _AGENT_LOST = "agent-lost",
         "A task may be reported as unreachable if a fault has cut its agent off from the leader",
         OF_TASKS, "the tasks of that agent", "until it has reregistered";
@@ -121,8 +124,8 @@ excuses! {
         "If it starts after all, the leader kills it.",
         OF_TASKS, "a task that starts after it was reported as unreachable or lost", "until it is killed";
     _LOST_DENIAL = "lost-denial",
-        "An Apache Mesos agent may start a task that it has just reported as dropped",
-        &["updates-in-order"], "that report", "if no master has acknowledged it";
+        "An Apache Mesos agent may start a task that it has just reported as dropped, if the leader changes",
+        &["updates-in-order"], "that report", "if it is not acknowledged, and another leader sends the launch";
     _AGENT_ENDED = "agent-ended",
         "A task and its pending updates end with their agent",
         OF_TASKS, "the tasks of that agent", "from its end";

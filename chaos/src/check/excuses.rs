@@ -2,11 +2,13 @@
 
 /// The state went back: see [`Rollback`](crate::history::Rollback).
 pub(super) const ROLLBACK: &str = "rollback";
+/// A rollback may have lost the release of a reservation, and its writer has reserved again.
+pub(super) const LOST_RELEASE: &str = "lost-release";
 /// A fault may have cut the task's agent off from the leader.
 pub(super) const AGENT_LOST: &str = "agent-lost";
 /// The task started while its agent was unreachable, and has ended since.
 pub(super) const LATE_LAUNCH: &str = "late-launch";
-/// An agent like Apache's has started a task whose denial no leader had committed.
+/// An agent like Apache's has started a task whose denial was lost in a change of the leader.
 pub(super) const LOST_DENIAL: &str = "lost-denial";
 /// The task's agent has ended, or an operator has removed it.
 pub(super) const AGENT_ENDED: &str = "agent-ended";
@@ -24,6 +26,7 @@ pub(super) const UNSUPPORTED_CONDITIONS: &str = "unsupported-conditions";
 /// The name of every excuse that a [`Judgement`](super::Judgement) can have.
 pub const EXCUSES: &[&str] = &[
     ROLLBACK,
+    LOST_RELEASE,
     AGENT_LOST,
     LATE_LAUNCH,
     LOST_DENIAL,

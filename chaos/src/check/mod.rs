@@ -98,11 +98,14 @@ const WITHOUT_CALLS: [&str; 4] = [
     launch_once::RULE.name,
 ];
 
+const OF_REGISTERS: [&str; 2] = [registers::RULE.name, linearizable::REGISTERS.name];
+
 type Examine = fn(&Facts<'_>) -> Findings;
 
 /// The rules that have excuses, which [`Rule::judge`] cannot return.
-const WITH_EXCUSES: [(Rule, Examine); 7] = [
+const WITH_EXCUSES: [(Rule, Examine); 8] = [
     (acknowledged_launches::RULE, acknowledged_launches::examine),
+    (updates_in_order::RULE, updates_in_order::examine),
     (updates_after_commit::RULE, updates_after_commit::examine),
     (updates_delivered::RULE, updates_delivered::examine),
     (kills_arrive::RULE, kills_arrive::examine),
@@ -134,6 +137,9 @@ pub fn judge(history: &History) -> Vec<Judgement> {
         }
         if !findings.is_empty() {
             rollbacks.iter().for_each(|_| findings.excuse(excuses::ROLLBACK));
+            if OF_REGISTERS.contains(&rule.name) && parts::has_lost_release(&whole) {
+                findings.excuse(excuses::LOST_RELEASE);
+            }
         }
         findings.judgement(rule.name)
     };

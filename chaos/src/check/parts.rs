@@ -40,9 +40,7 @@ pub(crate) fn parts(history: &History) -> Vec<Cow<'_, History>> {
         return vec![Cow::Borrowed(history)];
     };
     let mut parts = vec![until(history.clone(), first.began)];
-    let mut lost = first.kept_until..first.ended;
-    for (index, rollback) in rollbacks.iter().enumerate() {
-        lost = lost.start.min(rollback.kept_until)..lost.end.max(rollback.ended);
+    for (index, lost) in lost_periods(&rollbacks).enumerate() {
         let end = rollbacks.get(index + 1).map_or(Micros::MAX, |next| next.began);
         if lost.end < end {
             let mut after = After::new(
@@ -56,6 +54,19 @@ pub(crate) fn parts(history: &History) -> Vec<Cow<'_, History>> {
         }
     }
     parts.into_iter().map(Cow::Owned).collect()
+}
+
+/// For each rollback, the time that it or an earlier one may have lost.
+fn lost_periods(rollbacks: &[Rollback]) -> impl Iterator<Item = Range<Micros>> {
+    rollbacks.iter().scan((Micros::MAX, 0), |(start, end), rollback| {
+        (*start, *end) = (rollback.kept_until.min(*start), rollback.ended.max(*end));
+        Some(*start..*end)
+    })
+}
+
+/// Whether a part leaves out a reservation because its release may be lost.
+pub(super) fn has_lost_release(facts: &Facts<'_>) -> bool {
+    lost_periods(&rollbacks(facts)).any(|lost| !blind_reservations(facts, &lost).is_empty())
 }
 
 /// Blanks the records that `keeps` rejects.
@@ -383,6 +394,7 @@ mod tests {
             later.iter().for_each(|it| write(&mut story, it));
             story.read("reservation/a/role", "4");
             assert_eq!(violated(&story), expected, "{lost:?} {later:?}");
+            assert_eq!(has_lost_release(&Facts::of(&story.history())), expected.is_empty());
         }
     }
 

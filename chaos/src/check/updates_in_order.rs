@@ -12,8 +12,9 @@ use super::Rule;
 use super::excuses::LOST_DENIAL;
 use super::facts::Facts;
 use super::tasks::{Report, TaskKey, reports, updates};
-use super::verdict::{Finding, Findings};
+use super::verdict::Findings;
 use crate::history::note::Note;
+use crate::history::{Micros, Sight};
 
 /// What an agent says of a task that it does not have.
 const DENIED: &str = "TASK_DROPPED";
@@ -21,10 +22,10 @@ const DENIED: &str = "TASK_DROPPED";
 pub(super) const RULE: Rule = Rule {
     name: "updates-in-order",
     what: "status updates of a task reach the framework in the order in which its agent generated them",
-    judge,
+    judge: |facts| examine(facts).finding(),
 };
 
-fn judge(facts: &Facts<'_>) -> Finding {
+pub(super) fn examine(facts: &Facts<'_>) -> Findings {
     let mut findings = Findings::default();
     let reports = reports(facts);
     // Of each task on each agent its reports in order; of each uuid its place there.
@@ -37,10 +38,6 @@ fn judge(facts: &Facts<'_>) -> Finding {
             .or_insert((report.agent, report.task, chain.len()));
         chain.push(report);
     }
-    let ignores_denials = |agent: &str| {
-        let mut notes = facts.notes();
-        notes.any(|(_, note)| matches!(note, Note::DenialIgnored { agent: it } if it == agent))
-    };
     let mut seen: BTreeSet<&str> = BTreeSet::new();
     // The newest update that each observer saw of each task: its place and line.
     let mut newest: BTreeMap<(&str, &str, TaskKey<'_>), (usize, usize)> = BTreeMap::new();
@@ -62,7 +59,7 @@ fn judge(facts: &Facts<'_>) -> Finding {
                 "{} of task {task} of {framework} was seen before {}, which its agent generated earlier",
                 update.state, before.state
             );
-            match before.state == DENIED && !before.call.is_acknowledged() && ignores_denials(agent) {
+            match is_lost_denial(facts, before) {
                 true => findings.excuse(LOST_DENIAL),
                 false => findings.violated(what, [before.line, update.line]),
             }
@@ -87,13 +84,42 @@ fn judge(facts: &Facts<'_>) -> Finding {
             *last = (place, update.line);
         }
     }
-    findings.finding()
+    findings
+}
+
+/// Whether an agent like Apache's has started the task under another leader than the one to which it denied it.
+fn is_lost_denial(facts: &Facts<'_>, report: &Report<'_>) -> bool {
+    if report.state != DENIED || report.call.is_acknowledged() {
+        return false;
+    }
+    let ignored = Note::DenialIgnored {
+        agent: report.agent.to_owned(),
+        framework: report.task.0.to_owned(),
+        task: report.task.1.to_owned(),
+    };
+    let Some((started, _)) = facts.notes().find(|(_, note)| *note == ignored) else {
+        return false;
+    };
+    let leaders = [report.call.called, started].map(|at| leader_of(facts, report.agent, at));
+    matches!(leaders, [Some(first), Some(second)] if first != second)
+}
+
+/// The master with which the agent had last registered by `at`, and the highest term at that registration.
+fn leader_of<'a>(facts: &Facts<'a>, agent: &str, at: Micros) -> Option<(&'a str, Option<u64>)> {
+    let registrations = facts.sights().filter_map(|(_, seen, sight)| match sight {
+        Sight::Registered { agent: it, master, .. } if it == agent && seen.at <= at => Some((seen.at, master)),
+        _ => None,
+    });
+    let (registered, master) = registrations.last()?;
+    let samples = facts.replicas.iter().filter(|sample| sample.is.at <= registered);
+    Some((master, samples.map(|sample| sample.is.term).max()))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::check::fixture::{Story, held, violated};
+    use crate::history::ReplicaSample;
 
     /// Both updates are made, seen and acknowledged.
     fn told(order: &[&str]) -> Story {
@@ -136,17 +162,46 @@ mod tests {
     }
 
     #[test]
-    fn an_agent_like_apaches_may_start_a_task_whose_denial_was_lost() {
-        for (agent, is_acknowledged, is_violated) in [("a", false, false), ("a", true, true), ("b", false, true)] {
+    fn an_agent_like_apaches_may_start_a_task_whose_denial_was_lost_with_its_leader() {
+        let cases = [
+            (("a", "t"), ("other", 1), false, false),
+            (("a", "t"), ("m", 2), false, false),
+            (("a", "t"), ("m", 1), false, true),
+            (("a", "t"), ("other", 2), true, true),
+            (("b", "t"), ("other", 2), false, true),
+            (("a", "u"), ("other", 2), false, true),
+        ];
+        let register = |story: &mut Story, (master, term): (&str, u64)| {
+            story.replica(ReplicaSample {
+                term,
+                ..ReplicaSample::default()
+            });
+            let (agent, master) = ("a".into(), master.into());
+            story.saw(
+                "a",
+                Sight::Registered {
+                    agent,
+                    master,
+                    again: true,
+                },
+            );
+        };
+        for case @ ((agent, task), leader, is_acknowledged, is_violated) in cases {
             let mut story = Story::default();
+            register(&mut story, ("m", 1));
             let denial = story.report("a", "t", "TASK_DROPPED", "u1");
             if is_acknowledged {
                 story.ok(denial, "");
             }
-            story.saw(agent, Note::DenialIgnored { agent: agent.into() }.to_sight());
+            register(&mut story, leader);
+            let (agent, framework, task) = (agent.into(), "f".into(), task.into());
+            story.saw("a", Note::DenialIgnored { agent, framework, task }.to_sight());
             story.report("a", "t", "TASK_STARTING", "u2");
             story.saw("s", Story::updated("t", "TASK_STARTING", "u2"));
-            assert_eq!(matches!(story.judge(&RULE), Finding::Violated { .. }), is_violated);
+            let mut judgements = crate::check::judge(&story.history()).into_iter();
+            let judged = judgements.find(|it| it.verdict.check == RULE.name).unwrap();
+            assert_eq!(judged.verdict.is_violated(), is_violated, "{case:?}");
+            assert_eq!(judged.excused.contains_key(LOST_DENIAL), !is_violated, "{case:?}");
         }
     }
 

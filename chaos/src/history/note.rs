@@ -20,7 +20,11 @@ pub(crate) enum Note {
     /// It runs again.
     AgentBack { host: String },
     /// This hollow agent, which behaves like Apache's, starts a task that it has denied.
-    DenialIgnored { agent: String },
+    DenialIgnored {
+        agent: String,
+        framework: String,
+        task: String,
+    },
     /// From this time until the note, the run lacked CPU time.
     Starved { since: Micros },
     /// See [`Rollback`].

@@ -66,9 +66,9 @@ impl Observer<'_> {
         });
     }
 
-    pub(super) fn denial_ignored(&self, name: &str, agent: &str) {
-        let agent = agent.to_owned();
-        self.saw(name, || Note::DenialIgnored { agent }.to_sight());
+    pub(super) fn denial_ignored(&self, name: &str, agent: &str, task: &TaskKey) {
+        let (agent, framework, task) = (agent.to_owned(), task.0.to_string(), task.1.to_string());
+        self.saw(name, || Note::DenialIgnored { agent, framework, task }.to_sight());
     }
 
     pub(super) fn executor_replaced(&self, name: &str, agent: &str, executor: &(String, String)) {

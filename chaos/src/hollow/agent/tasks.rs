@@ -77,7 +77,7 @@ impl HollowAgent {
             return vec![self.dropped(framework_id, &info.task_id, Reason::ResourcesUnknown, around)];
         }
         if !self.deduplicates && self.denied.contains(&key) {
-            around.observer.denial_ignored(&self.info.hostname, &own_id.value);
+            around.observer.denial_ignored(&self.info.hostname, &own_id.value, &key);
         }
         around.observer.started(&self.info.hostname, &own_id.value, &key);
         self.frameworks
