@@ -22,9 +22,9 @@ fn attempt(port: u16, path: &str, body: &serde_json::Value, stream_id: Option<&s
 }
 
 /// Checks that a read is refused with a reason.
-fn is_refused(port: u16, call: &str) -> Result<()> {
+fn is_refused(port: u16, call: &serde_json::Value) -> Result<()> {
     let headers = [("Accept", "application/json")];
-    let answer = http::post_json(port, "/api/v1", &json!({ "type": call }), &headers)?;
+    let answer = http::post_json(port, "/api/v1", call, &headers)?;
     ensure!(answer.status == 503, "{call} answered {}", answer.status);
     ensure!(
         answer.text().len() > 10,
@@ -76,8 +76,17 @@ fn without_a_majority_nothing_is_acknowledged_and_all_goes_on_when_one_returns()
 
     // Reads that must be current. Refused once no quorum has answered for some election timeouts, so all are asked at once.
     let calls = ["GET_AGENTS", "GET_FRAMEWORKS", "GET_TASKS", "GET_STATE"];
+    let mut calls = Vec::from(calls.map(|call| json!({ "type": call })));
+    // A rejection is a read too: another leader may know these.
+    let unknown = json!({"value": "unknown"});
+    let reserved = json!({"name": "cpus", "type": "SCALAR", "scalar": {"value": 1}, "reservations": [{"type": "DYNAMIC", "role": "a"}]});
+    calls.extend([
+        json!({"type": "TEARDOWN", "teardown": {"framework_id": unknown}}),
+        json!({"type": "DRAIN_AGENT", "drain_agent": {"agent_id": unknown}}),
+        json!({"type": "RESERVE_RESOURCES", "reserve_resources": {"agent_id": unknown, "resources": [reserved]}}),
+    ]);
     std::thread::scope(|scope| {
-        let reads = calls.map(|call| scope.spawn(move || is_refused(port, call)));
+        let reads = Vec::from_iter(calls.iter().map(|call| scope.spawn(move || is_refused(port, call))));
         reads.into_iter().try_for_each(|read| read.join().unwrap())
     })?;
     // The process itself says that it lives.

@@ -30,12 +30,12 @@ use serde::ser::{Serialize, SerializeMap, Serializer};
 
 pub(super) use self::resources::Attributes;
 use super::routes::Route;
-use crate::actor::reply::{Answer, Reply};
+use crate::actor::reply::Answer;
 use crate::actor::{Context, Input};
 use crate::http::shared::answer::{Parameters, encode, json, parameters};
 use crate::http::shared::caller::Caller;
 use crate::http::shared::roles::Roles;
-use crate::http::shared::state::{local_state, queued_state};
+use crate::http::shared::state::{local_state, queued_state, request_change};
 use crate::http::shared::view::View;
 use crate::http::shared::{guard, version_info};
 use crate::version::VERSION;
@@ -112,19 +112,9 @@ pub(super) async fn operator_teardown(context: &Context, caller: &Caller, framew
     if let Err(answer) = guard::check_teardown(context, caller, &framework_id).await {
         return answer;
     }
-    let (reply, answer) = Reply::channel();
-    if context
-        .mailbox
-        .send(Input::Teardown(framework_id, reply))
-        .await
-        .is_err()
-    {
-        return HttpResponse::text(503, "The master is stopping").into();
-    }
-    match answer.await {
-        Ok(Answer::Response(response)) if response.status == 202 => HttpResponse::new(200).into(),
-        Ok(answer) => answer,
-        Err(_) => crate::leadership::unknown_outcome().into(),
+    match request_change(context, |reply| Input::Teardown(framework_id, reply)).await {
+        Answer::Response(response) if response.status == 202 => HttpResponse::new(200).into(),
+        answer => answer,
     }
 }
 

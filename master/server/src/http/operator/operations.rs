@@ -11,10 +11,10 @@ use proto::v1::master::{Call, call, response};
 use proto::v1::offer::{Operation, operation};
 use proto::v1::{self, Resource};
 
-use crate::actor::reply::{Answer, Reply};
+use crate::actor::reply::Answer;
 use crate::actor::{Context, Input};
 use crate::http::shared::caller::{Caller, forbidden};
-use crate::http::shared::state::current_state;
+use crate::http::shared::state::{current_state, request_change};
 use crate::http::shared::{guard, limits};
 use crate::leadership::operations::OperatorOperation;
 
@@ -143,19 +143,13 @@ async fn carry_out(context: &Context, caller: &Caller, agent_id: v1::AgentId, op
     if !guard::allows_operation(caller, &agent_id, &operation) {
         return forbidden().into();
     }
-    let (reply, answer) = Reply::channel();
-    let asked = OperatorOperation {
+    let asked = |reply| OperatorOperation {
         agent_id,
         operation,
         principal: caller.principal.clone(),
         reply,
     };
-    if context.mailbox.send(Input::Operation(Box::new(asked))).await.is_err() {
-        return HttpResponse::text(503, "The master is stopping").into();
-    }
-    answer
-        .await
-        .unwrap_or_else(|_| crate::leadership::unknown_outcome().into())
+    request_change(context, |reply| Input::Operation(Box::new(asked(reply)))).await
 }
 
 /// The older endpoints: `slaveId=…&resources=<JSON list>` in the body.

@@ -1,12 +1,12 @@
 //! What the reads and writes of quotas and weights share: how a change gets to the leadership and back.
 
-use libprocess::HttpResponse;
 use master_core::machine::CommandKind;
 
-use crate::actor::reply::{Answer, Reply};
+use crate::actor::reply::Answer;
 use crate::actor::{Context, Input};
 use crate::http::shared::caller::{Caller, forbidden};
 use crate::http::shared::guard;
+use crate::http::shared::state::request_change;
 use crate::leadership::offers::settings::{Answering, Change};
 
 /// Has the leadership change something; answered once that is committed, or certainly not carried out, or unknown.
@@ -20,16 +20,10 @@ pub(crate) async fn change(
     if !guard::allows_command(caller, &command) {
         return forbidden().into();
     }
-    let (reply, answer) = Reply::channel();
-    let change = Change {
+    let change = |reply| Change {
         command,
         answering,
         reply,
     };
-    if context.mailbox.send(Input::Change(Box::new(change))).await.is_err() {
-        return HttpResponse::text(503, "The master is stopping").into();
-    }
-    answer
-        .await
-        .unwrap_or_else(|_| crate::leadership::unknown_outcome().into())
+    request_change(context, |reply| Input::Change(Box::new(change(reply)))).await
 }

@@ -1,13 +1,13 @@
-//! The leader's state, for the endpoints that read it.
+//! The leader's state, for the endpoints that read or change it.
 
 use libprocess::HttpResponse;
 use replicated_log::ReadError;
 use seams::Peek;
 
 use super::caller::Caller;
-use crate::actor::reply::Answer;
-use crate::actor::{self, Context};
-use crate::leadership::SoftState;
+use crate::actor::reply::{Answer, Reply};
+use crate::actor::{self, Context, Input};
+use crate::leadership::{SoftState, unknown_outcome};
 use crate::overload::{ReadQueue, ReadTurn};
 
 /// The soft state of the leadership, confirmed by a quorum: what a read that must be current is answered from.
@@ -44,6 +44,22 @@ pub(crate) async fn confirm_lead(context: &Context) -> Result<(), Answer> {
         });
     }
     Ok(())
+}
+
+/// Has the leadership carry out an operator's change. A rejection is a read of the state, so it needs a quorum too: a deposed leader
+/// would say that a framework or an agent does not exist.
+pub(crate) async fn request_change(context: &Context, input: impl FnOnce(Reply) -> Input) -> Answer {
+    let (reply, answer) = Reply::channel();
+    if context.mailbox.send(input(reply)).await.is_err() {
+        return HttpResponse::text(503, "The master is stopping").into();
+    }
+    let answer = answer.await.unwrap_or_else(|_| unknown_outcome().into());
+    match &answer {
+        Answer::Response(response) if (400..500).contains(&response.status) => {
+            confirm_lead(context).await.err().unwrap_or(answer)
+        }
+        _ => answer,
+    }
 }
 
 /// The soft state without a confirmation: what this replica believes. `None` when it does not lead.
