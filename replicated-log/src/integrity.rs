@@ -28,6 +28,7 @@ use crate::storage::log_store::LogStore;
 use crate::storage::progress::Progress;
 use crate::storage::staging::PastRepairs;
 use crate::transport::{Gossip, Teller, proto};
+use crate::types::Incarnation;
 use crate::types::history::History;
 
 /// Leaderships in a summary. The member that is ahead compares them with its whole history.
@@ -83,6 +84,8 @@ struct State {
     /// The latest of each other member.
     summaries: BTreeMap<NodeId, proto::Summary>,
     progress: BTreeMap<NodeId, Progress>,
+    /// The incarnations to which `progress` belongs.
+    incarnations: BTreeMap<NodeId, Incarnation>,
     damage: Option<String>,
     dispute: Option<String>,
     repairs: PastRepairs,
@@ -164,8 +167,15 @@ impl Guard {
         }
     }
 
-    fn progress_of(&self, member: NodeId) -> Option<Progress> {
-        self.state().progress.get(&member).copied()
+    /// What this incarnation has reported. An earlier one may have been further, in a history that an operator has discarded.
+    fn progress_of(&self, member: NodeId, incarnation: Option<Incarnation>) -> Option<Progress> {
+        let mut state = self.state();
+        if let Some(incarnation) = incarnation
+            && state.incarnations.insert(member, incarnation) != Some(incarnation)
+        {
+            state.progress.remove(&member);
+        }
+        state.progress.get(&member).copied()
     }
 
     fn verdict(&self, status: &Status) -> Verdict {
@@ -242,6 +252,7 @@ impl Gossip for Guard {
         let mut state = self.state();
         state.summaries.remove(&member);
         state.progress.remove(&member);
+        state.incarnations.remove(&member);
         self.reverts.remove(member);
     }
 }

@@ -35,7 +35,8 @@ impl Screen for Screening {
     /// Tells the callee what it needs to find out that its directory is outdated.
     fn outgoing(&self, to: NodeId, metadata: &mut MetadataMap) -> Result<(), Status> {
         let stored = self.core.membership();
-        if let Some(incarnation) = removed::incarnation_of(stored.membership(), to) {
+        let incarnation = removed::incarnation_of(stored.membership(), to);
+        if let Some(incarnation) = incarnation {
             identity::attach(metadata, INCARNATION, &incarnation)?;
         }
         // What a learner has reported does not count, because it may have joined again with an empty directory.
@@ -44,7 +45,7 @@ impl Screen for Screening {
             .get_joint_config()
             .iter()
             .any(|voters| voters.contains(&to));
-        let reported = self.guard.progress_of(to).filter(|_| votes);
+        let reported = self.guard.progress_of(to, incarnation).filter(|_| votes);
         let lost = self
             .core
             .acknowledged(to)
@@ -121,7 +122,8 @@ impl Screening {
     pub(crate) fn vote(&self, message: proto::VoteRequest) -> Result<VoteRequest<TypeConfig>, Status> {
         let request = wire::parse_vote_request(message)?;
         let candidate = request.vote.leader_id;
-        match self.guard.progress_of(candidate.voted_for) {
+        let incarnation = removed::incarnation_of(self.core.membership().membership(), candidate.voted_for);
+        match self.guard.progress_of(candidate.voted_for, incarnation) {
             Some(reported) if reported.exceeds(candidate.term, request.last_log_id) => {
                 Err(unavailable(format!("the candidate had already reached {reported}")))
             }
