@@ -190,6 +190,8 @@ pub(crate) fn check_shared_build() -> Result<()> {
         let messages = compile(arguments)?;
         let files = messages
             .iter()
+            // The binary's own library has the features that differ.
+            .filter(|it| it["target"]["name"] != "mesoraft")
             .filter_map(|it| it["filenames"].as_array())
             .flatten()
             .filter_map(Value::as_str);

@@ -360,7 +360,7 @@ fn version_of(program: &Path) -> String {
         return String::new();
     };
     let said = String::from_utf8_lossy(&output.stdout);
-    let version = said.trim().strip_prefix(env!("CARGO_BIN_NAME"));
+    let version = said.trim().strip_prefix(env!("CARGO_PKG_NAME"));
     version.unwrap_or(&said).trim().to_owned()
 }
 
