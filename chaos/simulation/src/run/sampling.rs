@@ -3,7 +3,7 @@
 use chaos::history::{Record, ReplicaSample};
 use master_server::Master;
 use replicated_log::{Event, Role, Status};
-use seams::PeekAndUpdate;
+use seams::{Peek, PeekAndUpdate};
 
 use super::Run;
 use crate::excuses::FLIPPED_BIT;
@@ -114,7 +114,8 @@ impl Run {
     /// Whether all members have applied the same entries and hold the same state.
     pub(crate) fn are_equal(&self) -> bool {
         let members = self.machines.iter().filter(|it| it.is_member);
-        let mut states = members.map(|it| Some((it.status.applied, it.master()?.state_hash())));
+        // Not from the samples: under a steady load, each master announces its progress at other times.
+        let mut states = members.map(|it| it.master().map(|it| (it.status().peek().applied, it.state_hash())));
         states
             .next()
             .flatten()
