@@ -132,9 +132,9 @@ fn blind_reservations<'a>(facts: &Facts<'a>, lost: &Range<Micros>) -> BTreeMap<&
         let Operation::Write { object, value } = &call.operation else {
             continue;
         };
-        if call.called <= lost.end {
-            released.extend((value.is_empty() && object.starts_with("reservation/")).then_some(object));
-        } else if released.remove(object) && !value.is_empty() {
+        if call.called <= lost.end && value.is_empty() {
+            released.extend(object.starts_with("reservation/").then_some(object));
+        } else if call.latest() > lost.end && released.remove(object) && !value.is_empty() {
             blind.insert(object.as_str(), call.called);
         }
     }
@@ -396,6 +396,23 @@ mod tests {
             assert_eq!(violated(&story), expected, "{lost:?} {later:?}");
             assert_eq!(has_lost_release(&Facts::of(&story.history())), expected.is_empty());
         }
+    }
+
+    #[test]
+    fn a_reservation_that_waits_for_the_restore_adds_to_a_lost_release() {
+        let (object, waiting) = ("reservation/a/role", std::cell::Cell::new(0));
+        let write = |story: &mut Story, value| {
+            let call = story.write(object, value);
+            story.ok(call, "");
+        };
+        let mut story = restored(|story| {
+            ["1", ""].into_iter().for_each(|it| write(story, it));
+            waiting.set(story.write(object, "5"));
+        });
+        story.ok(waiting.get(), "");
+        ["", "7"].into_iter().for_each(|it| write(&mut story, it));
+        story.read(object, "8");
+        assert_eq!(violated(&story), [""; 0]);
     }
 
     #[test]

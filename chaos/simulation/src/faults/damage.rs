@@ -10,7 +10,7 @@ use chaos::fault::FileDamage;
 use replicated_log::MemoryStore;
 
 use super::{Begun, Undo};
-use crate::checks::{Severity, ledger};
+use crate::checks::{Harm, Severity, ledger};
 use crate::excuses::{NEW_DIRECTORY, TORN_WRITE};
 use crate::network::HostId;
 use crate::plan::Fault;
@@ -145,10 +145,9 @@ impl Run {
         }
         self.counters.add(&format!("damage/{}", kind_of(path)), 1);
         let is_latent = machine.process.as_ref().is_some_and(|process| {
-            machine
-                .harm
-                .as_ref()
-                .is_none_or(|harm| harm.is_latent || (!harm.is_empty && harm.at <= process.started_at))
+            let serves = machine.master().is_some();
+            let is_past = |harm: &Harm| (serves || !harm.is_empty) && harm.at <= process.started_at;
+            machine.harm.as_ref().is_none_or(|harm| harm.is_latent || is_past(harm))
         });
         let harm = self.harm(host, Severity::Lost);
         (harm.is_latent, harm.has_damaged_db) = (is_latent, has_damaged_db);
