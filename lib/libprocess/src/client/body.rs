@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
+use tokio::sync::OwnedMutexGuard;
 
 use super::ClientError;
 use super::connection::ClientConnection;
@@ -18,6 +19,8 @@ pub struct BodyReader {
     state: State,
     pool: Option<Arc<Pool>>,
     idle_timeout: Option<Duration>,
+    /// Held until the connection is back in the pool, where the next user looks for it.
+    pub(super) turn: Option<OwnedMutexGuard<()>>,
 }
 
 #[derive(Debug)]
@@ -33,6 +36,7 @@ impl BodyReader {
             state: State::of(framing),
             pool,
             idle_timeout: None,
+            turn: None,
         }
     }
 
@@ -63,6 +67,7 @@ impl BodyReader {
         if let (Some(connection), Some(pool)) = (self.connection.take(), self.pool.take()) {
             pool.put(connection);
         }
+        self.turn = None;
         next
     }
 

@@ -195,7 +195,7 @@ impl HttpClient {
     ///
     /// Cancel safety: a dropped future closes the connection; the request may have been carried out.
     pub async fn request(&self, address: &str, request: Request) -> Result<Response, ClientError> {
-        let _turn = self.pool.turn(address).await;
+        let turn = self.pool.turn(address).await;
         let mut connection = self.idle_or_new(address).await?;
         let sent = connection
             .send(request.encode_head(address, false), request.body.clone())
@@ -207,6 +207,8 @@ impl HttpClient {
         };
         let pool = head.keep_alive.then(|| self.pool.clone());
         let mut body = BodyReader::new(connection, head.framing, pool);
+        // A stream may never end, so nobody waits for its connection.
+        body.turn = turn.filter(|_| matches!(head.framing, Framing::Length(_)));
         if head.framing == Framing::Length(0) {
             // Nothing follows: the connection is free at once.
             body.chunk().await?;

@@ -266,21 +266,34 @@ async fn a_link_takes_over_the_connection_of_a_client_after_its_requests() {
     let ((listener, address), (links, _exited)) = (listener().await, links());
     let (client, target) = (HttpClient::new(Seams::real()), address.to_string());
     links.share_connections(&client);
-    let ask = async |path| client.request(&target, Request::get(path)).await.unwrap().status;
+    let ask = async |path| {
+        let response = client.request(&target, Request::get(path)).await.unwrap();
+        // The next user gets to run before the body is read.
+        tokio::task::yield_now().await;
+        response.body.collect(100).await.unwrap()
+    };
     // Nobody accepts a second connection.
     let serve = async {
         let mut raw = Raw(listener.accept().await.unwrap().0);
         links.link(address);
         links.send("a", &master_at(address), "last", Bytes::new());
-        for start in ["GET /first ", "GET /second "] {
+        for (start, response) in [
+            (
+                "GET /first ",
+                "HTTP/1.1 503 Unavailable\r\nContent-Length: 9\r\n\r\nNo leader",
+            ),
+            (
+                "GET /second ",
+                "HTTP/1.1 307 Temporary Redirect\r\nContent-Length: 0\r\n\r\n",
+            ),
+        ] {
             assert!(raw.until("\r\n\r\n").await.starts_with(start));
-            raw.send("HTTP/1.1 307 Temporary Redirect\r\nContent-Length: 0\r\n\r\n")
-                .await;
+            raw.send(response).await;
         }
         assert!(raw.until("\r\n\r\n").await.starts_with("POST /master/last "));
     };
     let (first, second, ()) = bounded(async { tokio::join!(ask("/first"), ask("/second"), serve) }).await;
-    assert_eq!([first, second], [307; 2]);
+    assert_eq!([first, second], ["No leader", ""]);
 }
 
 #[tokio::test]
