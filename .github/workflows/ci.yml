@@ -15,7 +15,7 @@ jobs:
     timeout-minutes: 150
     container:
       # The system tests need root on Debian, and the lints this Rust version.
-      image: rust:1.95-bookworm
+      image: rust:1.100-bookworm
       # They create namespaces, mounts and cgroups, and overlay mounts that cannot be on the container's own overlay.
       options: --privileged --init --cgroupns=host --volume /tmp
     steps:
@@ -24,7 +24,7 @@ jobs:
           # The upgrade test builds the last release from the history.
           fetch-depth: 0
           persist-credentials: false
-      # Debian's Go is too old for Kubernetes.
+      # Debian's toolchains are too old.
       - uses: actions/setup-go@v6
         with:
           go-version-file: tests/kube/go.mod
@@ -33,6 +33,13 @@ jobs:
         with:
           micromamba-binary-path: /usr/local/bin/micromamba
           init-shell: none
+      - run: |
+          micromamba create --yes --override-channels --channel=conda-forge --prefix /opt/toolchains \
+            python=3.15 nodejs=26 openjdk=25
+          curl -fsS https://repo.maven.apache.org/maven2/org/apache/maven/apache-maven/3.10.3/apache-maven-3.10.3-bin.tar.gz |
+            tar -xz -C /opt
+          ln -s /opt/toolchains/bin/python3 /opt/toolchains/bin/node /opt/toolchains/bin/npm /usr/local/bin
+          ln -s /opt/toolchains/bin/java /opt/toolchains/bin/javac /opt/apache-maven-3.10.3/bin/mvn /usr/local/bin
       - run: rustup component add clippy rustfmt
       # The checkout belongs to the runner's user, not to root.
       - run: git config --system --add safe.directory "$GITHUB_WORKSPACE"

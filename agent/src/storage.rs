@@ -264,5 +264,5 @@ pub(crate) const NAMES: &str = "names";
 pub(crate) const ARCHIVES: &str = "archives";
 
 pub(crate) fn root_of(store: &Path, configuration: &[u8]) -> PathBuf {
-    store.join(ROOTS).join(format!("{:x}", Sha256::digest(configuration)))
+    store.join(ROOTS).join(hex::encode(Sha256::digest(configuration)))
 }

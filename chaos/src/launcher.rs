@@ -370,9 +370,7 @@ impl Framework {
 
     fn take_one_of_those_left(&self) -> bool {
         let take = |left: u64| left.checked_sub(1);
-        self.left
-            .fetch_update(Ordering::Relaxed, Ordering::Relaxed, take)
-            .is_ok()
+        self.left.try_update(Ordering::Relaxed, Ordering::Relaxed, take).is_ok()
     }
 }
 

@@ -7,6 +7,9 @@
 #![cfg_attr(not(all(feature = "kubernetes", feature = "chaos")), allow(dead_code))]
 #![cfg_attr(test, allow(clippy::unwrap_used))]
 
+// See `Cargo.toml`.
+use protox as _;
+
 mod access;
 mod backup_flags;
 mod commands;

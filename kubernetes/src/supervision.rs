@@ -1,7 +1,7 @@
 //! Shared by the executors that supervise stock programs: those of the nodes, and the manager's for the control plane.
 
 use std::fs::File;
-use std::io::{self, BufReader};
+use std::io::{self, BufRead, BufReader};
 use std::path::Path;
 
 use serde_json::Value;
@@ -13,9 +13,12 @@ const QUOTE_CHARS_MAX: usize = 400;
 
 /// A file's SHA-256 in hexadecimal. Blocking.
 pub fn sha256(path: &Path) -> io::Result<String> {
-    let mut hasher = Sha256::new();
-    io::copy(&mut BufReader::with_capacity(1 << 18, File::open(path)?), &mut hasher)?;
-    Ok(format!("{:x}", hasher.finalize()))
+    let (mut file, mut hasher) = (BufReader::with_capacity(1 << 18, File::open(path)?), Sha256::new());
+    while !file.fill_buf()?.is_empty() {
+        hasher.update(file.buffer());
+        file.consume(file.buffer().len());
+    }
+    Ok(hex::encode(hasher.finalize()))
 }
 
 /// Moves the content of a large log to `LOG.1`. It copies and truncates, because the program keeps the file open.

@@ -201,7 +201,7 @@ impl Lease {
         if let Some(budget) = self.budget.as_ref().filter(|_| bytes > UNCOUNTED_BYTES) {
             let (more, limit) = (bytes - self.reserved, budget.bytes_max);
             let add = |reserved: usize| reserved.checked_add(more).filter(|sum| *sum <= limit);
-            let added = budget.reserved.fetch_update(Ordering::Relaxed, Ordering::Relaxed, add);
+            let added = budget.reserved.try_update(Ordering::Relaxed, Ordering::Relaxed, add);
             added.map_err(|_| Rejection::Busy { limit })?;
             self.reserved = bytes;
         }

@@ -1,6 +1,9 @@
 module mesoraft/tests/kube
 
-go 1.26.3
+go 1.27
+
+// As in the go.mod of Kubernetes, which applies only to its own builds.
+godebug default=go1.26
 
 require (
 	github.com/coredns/caddy v1.1.4-0.20250930002214-15135a999495

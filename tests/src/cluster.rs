@@ -256,10 +256,10 @@ pub fn binary() -> Result<PathBuf> {
     Ok(binary)
 }
 
-/// `target/<profile>`, in which the running test program lies (in `deps`).
+/// `target/<profile>`, below which the running test program lies.
 pub fn profile_folder() -> Result<PathBuf> {
     let program = std::env::current_exe().context("the test program has no path")?;
-    let folder = program.ancestors().find(|folder| folder.join("deps").is_dir());
+    let folder = program.ancestors().find(|folder| folder.join(".cargo-lock").exists());
     Ok(folder
         .with_context(|| format!("{} lies in no target folder", program.display()))?
         .to_path_buf())

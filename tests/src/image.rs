@@ -189,11 +189,7 @@ pub fn with_libraries(programs: &[(&str, &Path)]) -> Result<BTreeMap<String, Pat
 }
 
 fn digest(content: &[u8]) -> String {
-    let digits: String = Sha256::digest(content)
-        .iter()
-        .map(|byte| format!("{byte:02x}"))
-        .collect();
-    format!("sha256:{digits}")
+    format!("sha256:{}", hex::encode(Sha256::digest(content)))
 }
 
 fn header(kind: EntryType, size: usize) -> Header {

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use rand_xoshiro::SplitMix64;
-use rand_xoshiro::rand_core::{RngCore, SeedableRng};
+use rand_xoshiro::rand_core::{Rng, SeedableRng};
 
 /// What a disk writes as a whole or not at all.
 const SECTOR_BYTES: usize = 512;

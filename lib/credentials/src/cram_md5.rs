@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use hmac::{Hmac, Mac};
+use hmac::{Hmac, KeyInit, Mac};
 use md5::Md5;
 use secrecy::{ExposeSecret, SecretString};
 
@@ -114,7 +114,7 @@ fn from_hexadecimal(text: &[u8]) -> Option<[u8; DIGEST_BYTES]> {
     if text.len() != 2 * DIGEST_BYTES {
         return None;
     }
-    for (byte, digits) in bytes.iter_mut().zip(text.chunks_exact(2)) {
+    for (byte, digits) in bytes.iter_mut().zip(text.as_chunks::<2>().0) {
         let digit = |digit: u8| {
             char::from(digit)
                 .to_digit(16)

@@ -88,7 +88,10 @@ pub enum State {
 
 /// The purpose keeps it apart from the hash of a public key.
 pub(crate) fn hashed_id(purpose: &str, text: &str) -> String {
-    format!("{:.32x}", Sha256::digest(format!("mesoraft {purpose} {text}")))
+    format!(
+        "{:.32}",
+        hex::encode(Sha256::digest(format!("mesoraft {purpose} {text}")))
+    )
 }
 
 impl Directory {

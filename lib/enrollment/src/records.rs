@@ -209,7 +209,7 @@ pub struct Token {
 impl Token {
     /// SHA-256, in hexadecimal.
     pub fn digest_of(secret: &[u8; 16]) -> String {
-        format!("{:x}", Sha256::digest(secret))
+        hex::encode(Sha256::digest(secret))
     }
 
     /// Its name in listings and in the audit log.

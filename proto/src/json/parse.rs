@@ -235,7 +235,7 @@ impl<'a> Parser<'a> {
         if !(0xd800..0xdc00).contains(&first) {
             return char::from_u32(first);
         }
-        for expected in [b'\\', b'u'] {
+        for expected in *b"\\u" {
             if self.peek() != Some(expected) {
                 return None;
             }

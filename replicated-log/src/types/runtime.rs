@@ -13,7 +13,7 @@ use openraft::{AsyncRuntime, OptionalSend, TokioRuntime};
 use rand::SeedableRng;
 use rand::rngs::StdRng;
 use rand_xoshiro::SplitMix64;
-use rand_xoshiro::rand_core::{RngCore, SeedableRng as _};
+use rand_xoshiro::rand_core::Rng;
 use seams::Entropy;
 
 thread_local! {

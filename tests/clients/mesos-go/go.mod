@@ -1,6 +1,6 @@
 module mesoraft/mesos-go-clients
 
-go 1.19
+go 1.27
 
 require (
 	github.com/gogo/protobuf v1.3.2

@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use futures_util::future::BoxFuture;
 use rand_xoshiro::SplitMix64;
-use rand_xoshiro::rand_core::{RngCore, SeedableRng};
+use rand_xoshiro::rand_core::{Rng, SeedableRng};
 use seams::{Blocking, BoxStream, Clock, Entropy, Listener, Network, Seams};
 use turmoil::net::{TcpListener, TcpStream};
 

@@ -123,8 +123,7 @@ impl Bench {
 
     /// Checks that nothing was lost: same leader, no process ended, tasks run, launches work.
     fn conclude(mut self) -> Result<()> {
-        for index in 0..3 {
-            let node = &mut self.cluster.masters[index];
+        for node in &mut self.cluster.masters[..3] {
             ensure!(node.is_running(), "{} has ended", node.name());
         }
         ensure!(self.cluster.wait_for_leader()? == self.leader, "the leader has changed");

@@ -104,7 +104,7 @@ fn a_fleet_comes_over_with_its_ids_and_reservations_and_no_task_is_called_lost()
         (&status["state"], &status["agent_id"]["value"]),
         (&json!("TASK_RUNNING"), &json!(*agent_id))
     );
-    assert_eq!(master::active_agents(port)?, [agent_id.to_string()]);
+    assert_eq!(master::active_agents(port)?, [agent_id.as_str()]);
     cluster.passed()
 }
 
@@ -114,8 +114,8 @@ fn found(cluster: &mut Cluster, file: &Path) -> Result<()> {
     let other = file.with_file_name("other.json");
     std::fs::write(&other, "{}")?;
     cluster.masters[2].set_flag("initial_state", &other.display().to_string());
-    for index in 0..3 {
-        cluster.masters[index].start()?;
+    for master in &mut cluster.masters[..3] {
+        master.start()?;
     }
     wait_until("the difference is noticed", PATIENCE, || {
         Ok(cluster.masters[0]

@@ -58,16 +58,16 @@ fn a_master_founded_at_a_useless_address_grows_and_the_whole_cluster_moves() -> 
         Ok(voters.is_some_and(|voters| voters.as_array().is_some_and(|voters| voters.len() == 3)))
     })?;
 
-    for index in 0..3 {
-        cluster.masters[index].kill9()?;
+    for master in &mut cluster.masters[..3] {
+        master.kill9()?;
     }
     let moved: Vec<String> = (0..3).map(|index| move_master(&mut cluster, index)).collect();
     cluster.masters[0].set_flag("initial_cluster", &format!("1={}", moved[0]));
     for index in [1, 2] {
         cluster.masters[index].set_flag("join", &moved[0]);
     }
-    for index in 0..3 {
-        cluster.masters[index].start()?;
+    for master in &mut cluster.masters[..3] {
+        master.start()?;
     }
     cluster.wait_for_leader()?;
     let expected = json!([[1, moved[0]], [2, moved[1]], [3, moved[2]]]);

@@ -123,8 +123,8 @@ fn a_cluster_whose_masters_are_lost_comes_back_with_everything_that_runs() -> Re
     ensure!(complained(&["snapshot", "save", &named(&last), &work_dir])?.contains("stop this master first"));
     launch(&framework, &pids, "late", position)?;
 
-    for index in 0..3 {
-        old.masters[index].kill9()?;
+    for master in &mut old.masters[..3] {
+        master.kill9()?;
     }
     for index in (0..3).filter(|index| *index != leader) {
         fs::remove_dir_all(old.master_folder(index))?;

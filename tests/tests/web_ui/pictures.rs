@@ -35,7 +35,7 @@ pub(crate) fn renew_the_manual() -> Result<()> {
             hash.update(fs::read(file)?);
         }
     }
-    let (manual, checksum) = (root.join("docs/pictures"), format!("{:x}\n", hash.finalize()));
+    let (manual, checksum) = (root.join("docs/pictures"), hex::encode(hash.finalize()) + "\n");
     let stamp = manual.join("pages.sha256");
     if fs::read_to_string(&stamp).is_ok_and(|recorded| recorded == checksum) {
         return Ok(());

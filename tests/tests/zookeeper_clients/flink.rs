@@ -1,4 +1,4 @@
-//! Flink 1.20 with ZooKeeper high availability, and the masters as its only ZooKeeper.
+//! Flink with ZooKeeper high availability, and the masters as its only ZooKeeper.
 
 use std::path::Path;
 
@@ -56,7 +56,7 @@ fn start_cluster(cluster: &Cluster) -> Result<(Node, Node)> {
          execution.checkpointing.dir: file://{folder}/checkpoints\n",
         zookeeper::hosts(cluster)
     );
-    std::fs::write(format!("{folder}/flink-conf.yaml"), settings)?;
+    std::fs::write(format!("{folder}/config.yaml"), settings)?;
     let daemon = |name, class| {
         let class = format!("org.apache.flink.runtime.{class}");
         start(cluster.folder(), name, &[&class, "--configDir", &folder])

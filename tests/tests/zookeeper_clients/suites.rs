@@ -202,7 +202,7 @@ fn pytest(folder: &Path, selectors: &[&str]) -> Result<Node> {
         folder.join("suite.log"),
     )
     .env("PYTHONPATH", zookeeper::sources("kazoo").display().to_string())
-    .env("ZOOKEEPER_VERSION", "3.9.4"))
+    .env("ZOOKEEPER_VERSION", "3.10.0"))
 }
 
 /// Carries out a waiting request of the suite to stop or start a server.

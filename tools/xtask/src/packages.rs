@@ -14,7 +14,7 @@ use crate::shell;
 pub(crate) struct Need {
     /// What it is, for people.
     pub(crate) what: &'static str,
-    /// The Debian packages that bring it.
+    /// The Debian packages that bring it. None for a toolchain: Debian's are too old.
     pub(crate) packages: &'static [&'static str],
     /// Whether the machine has it already.
     pub(crate) present: fn() -> bool,
@@ -24,19 +24,13 @@ pub(crate) struct Need {
 /// pymesos's parser).
 pub(crate) const PYTHON: &[Need] = &[
     Need {
-        what: "python3",
-        packages: &["python3"],
-        present: || has("python3"),
-    },
-    Need {
-        what: "Python's venv module",
-        packages: &["python3-venv"],
-        present: || shell::quietly(Command::new("python3").args(["-c", "import ensurepip, venv"])),
-    },
-    Need {
-        what: "Python's C headers",
-        packages: &["python3-dev"],
-        present: has_python_headers,
+        what: "Python 3.15 with its venv module and C headers",
+        packages: &[],
+        present: || {
+            has_version("python3", "--version", [3, 15])
+                && shell::quietly(Command::new("python3").args(["-c", "import ensurepip, venv"]))
+                && has_python_headers()
+        },
     },
     Need {
         what: "a C compiler",
@@ -46,30 +40,23 @@ pub(crate) const PYTHON: &[Need] = &[
 ];
 
 /// What the clients from npm need.
-pub(crate) const NODE: &[Need] = &[
-    Need {
-        what: "Node.js",
-        packages: &["nodejs"],
-        present: || has("node"),
-    },
-    Need {
-        what: "npm",
-        packages: &["npm"],
-        present: || has("npm"),
-    },
-];
+pub(crate) const NODE: &[Need] = &[Need {
+    what: "Node.js 26 with npm",
+    packages: &[],
+    present: || has_version("node", "--version", [26, 0]) && has("npm"),
+}];
 
 /// The tools that download, compile and run Java programs.
 pub(crate) const JAVA: &[Need] = &[
     Need {
-        what: "a JDK",
-        packages: &["default-jdk-headless"],
-        present: || shell::quietly(Command::new("javac").arg("-version")),
+        what: "JDK 25",
+        packages: &[],
+        present: || has_version("javac", "--version", [25, 0]),
     },
     Need {
-        what: "Maven",
-        packages: &["maven"],
-        present: || has("mvn"),
+        what: "Maven 3.10",
+        packages: &[],
+        present: || has_version("mvn", "--version", [3, 10]),
     },
 ];
 
@@ -218,9 +205,9 @@ pub(crate) const CPP: &[Need] = &[Need {
 
 /// What builds Porcupine, the independent checker of histories.
 pub(crate) const GO: &[Need] = &[Need {
-    what: "the Go toolchain",
-    packages: &["golang-go"],
-    present: || shell::quietly(Command::new("go").arg("version")),
+    what: "Go 1.27",
+    packages: &[],
+    present: || has_version("go", "version", [1, 27]),
 }];
 
 /// What kubelets need, and the programs of the images that they run.
@@ -315,6 +302,19 @@ fn has(program: &str) -> bool {
     shell::quietly(Command::new(program).arg("--version"))
 }
 
+fn has_version(program: &str, argument: &str, minimum: [u32; 2]) -> bool {
+    shell::output(Command::new(program).arg(argument)).is_ok_and(|text| first_version(&text) >= minimum)
+}
+
+/// The major and minor number of the first version in `text`. What is missing is 0.
+fn first_version(text: &str) -> [u32; 2] {
+    // Maven's escape sequence for bold text has a 1.
+    let mut words = text.split(|it: char| !it.is_ascii_digit() && it != '.');
+    let version = words.find(|word| word.len() > 1).unwrap_or_default();
+    let mut numbers = version.split('.').map(|it| it.parse().unwrap_or(0));
+    [numbers.next().unwrap_or(0), numbers.next().unwrap_or(0)]
+}
+
 fn has_python_headers() -> bool {
     let script = "import os, sysconfig, sys; \
                   sys.exit(not os.path.exists(os.path.join(sysconfig.get_paths()['include'], 'Python.h')))";
@@ -326,6 +326,9 @@ pub(crate) fn ensure(needs: &[Need]) -> Result<()> {
     let missing: Vec<&Need> = needs.iter().filter(|need| !(need.present)()).collect();
     if missing.is_empty() {
         return Ok(());
+    }
+    if let Some(toolchain) = missing.iter().find(|need| need.packages.is_empty()) {
+        bail!("missing: {}, or a later version, on the PATH", toolchain.what);
     }
     let names: Vec<&str> = missing.iter().map(|need| need.what).collect();
     let packages: Vec<&str> = missing.iter().flat_map(|need| need.packages).copied().collect();
@@ -377,5 +380,35 @@ fn administrator() -> Option<&'static [&'static str]> {
         Some(&["sudo", "-n"])
     } else {
         None
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_version_of_each_toolchain_is_found() {
+        for (text, version) in [
+            ("go version go1.27.5 linux/amd64", [1, 27]),
+            ("Python 3.9.2", [3, 9]),
+            ("v26.15.1", [26, 15]),
+            ("javac 25", [25, 0]),
+            ("\x1b[1mApache Maven 3.10.3\x1b[m\nJava version: 25.0.3", [3, 10]),
+            ("", [0, 0]),
+        ] {
+            assert_eq!(first_version(text), version, "{text}");
+        }
+    }
+
+    #[test]
+    fn a_toolchain_that_is_too_old_is_named() {
+        let need = Need {
+            what: "Rust 99",
+            packages: &[],
+            present: || has_version("cargo", "--version", [99, 0]),
+        };
+        assert!(has_version("cargo", "--version", [1, 100]));
+        assert!(ensure(&[need]).unwrap_err().to_string().starts_with("missing: Rust 99"));
     }
 }

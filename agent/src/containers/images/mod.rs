@@ -93,7 +93,7 @@ fn pull(client: &Client, container: &ContainerSpec, sandbox: &Path, gc_lock: &Fi
     let (pull, began) = (&container.pull, Instant::now());
     let name = pull.image.to_string();
     // Tasks that start together share one download.
-    let path = container.state.join(PULLS).join(format!("{:x}", Sha256::digest(&name)));
+    let path = container.state.join(PULLS).join(hex::encode(Sha256::digest(&name)));
     let _turn = unlocked(gc_lock, || lease::lock(&path))??;
     let found = status(client, &name)?;
     if found.image.is_some() && !pull.is_forced {

@@ -24,7 +24,7 @@ pub(super) fn remove(network: &str, container_id: &str) -> Result<(), String> {
 
 /// As the plugins' `FormatChainName` computes it.
 fn chain_name(network: &str, container_id: &str) -> String {
-    let hash = format!("{:x}", Sha512::digest(format!("{network}{container_id}")));
+    let hash = hex::encode(Sha512::digest(format!("{network}{container_id}")));
     format!("CNI-{hash:.24}")
 }
 

@@ -56,7 +56,7 @@ impl Cache {
         if self.bytes_max == 0 {
             return Ok(None);
         }
-        let key = format!("{:x}", Sha256::digest(format!("{user}\0{uri}")));
+        let key = hex::encode(Sha256::digest(format!("{user}\0{uri}")));
         match self.get_entry(&key, download, keep_waiting) {
             Ok(entry) => Ok(entry),
             Err(Error::Fetch(error)) => Err(error),

@@ -107,7 +107,7 @@ pub(super) fn unpack_layer(layer: File, digest: &str, root: &Path) -> Result<(),
     }
     // What follows the end of the archive belongs to the digest, too.
     std::io::copy(&mut reader, &mut std::io::sink()).map_err(failed)?;
-    let actual = format!("sha256:{:x}", reader.digest.finalize());
+    let actual = format!("sha256:{}", hex::encode(reader.digest.finalize()));
     if actual == digest {
         Ok(())
     } else {
@@ -218,7 +218,7 @@ mod tests {
         fs::write(&path, &bytes).unwrap();
         (
             File::open(path).unwrap(),
-            format!("sha256:{:x}", Sha256::digest(&bytes)),
+            format!("sha256:{}", hex::encode(Sha256::digest(&bytes))),
         )
     }
 

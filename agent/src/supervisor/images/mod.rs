@@ -153,7 +153,7 @@ fn unpacked(image: &ImageSpec) -> Result<(PathBuf, Defaults), String> {
 fn record_of(source: &Path, store: &Path) -> Result<Option<PathBuf>, String> {
     let file = fs::metadata(source).map_err(|error| format!("cannot read {}: {error}", source.display()))?;
     let version = (source, file.ino(), file.size(), file.ctime(), file.ctime_nsec());
-    let name = format!("{:x}", Sha256::digest(format!("{version:?}")));
+    let name = hex::encode(Sha256::digest(format!("{version:?}")));
     Ok((!file.is_dir()).then(|| store.join(ARCHIVES).join(name)))
 }
 

@@ -48,7 +48,7 @@ fn layer(entries: &[(&str, &str)], links: &[(&str, &str)]) -> Vec<u8> {
 }
 
 pub(super) fn digest(bytes: &[u8]) -> String {
-    Sha256::digest(bytes).iter().map(|byte| format!("{byte:02x}")).collect()
+    hex::encode(Sha256::digest(bytes))
 }
 
 /// Writes an OCI image layout with two layers, the second compressed.

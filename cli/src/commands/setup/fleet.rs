@@ -65,7 +65,7 @@ impl FleetFlags {
                 "{state}\n{:?}\n{:?}\n{:?}\n",
                 migration.waived_flags,
                 acls.as_ref().map(Acls::checksum),
-                credentials.as_ref().map(|it| format!("{:x}", Sha256::digest(it)))
+                credentials.as_ref().map(|it| hex::encode(Sha256::digest(it)))
             ),
             migration,
             cluster: flags

@@ -136,7 +136,7 @@ pub(super) fn revision(config: &Config, record: &Record, member: u64, component:
     {
         all = json!([all, id, record.masters_restored_at]);
     }
-    Ok(format!("{:.8x}", Sha256::digest(all.to_string())))
+    Ok(format!("{:.8}", hex::encode(Sha256::digest(all.to_string()))))
 }
 
 pub(super) struct Download {

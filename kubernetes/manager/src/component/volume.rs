@@ -27,7 +27,7 @@ fn read(volume: &Path) -> Result<Option<RecordCopy>> {
     };
     let text = String::from_utf8_lossy(&bytes);
     let parts = text.split_once('\n');
-    let intact = parts.filter(|(sum, json)| *sum == format!("{:x}", Sha256::digest(json)));
+    let intact = parts.filter(|(sum, json)| *sum == hex::encode(Sha256::digest(json)));
     if intact.is_none() {
         tracing::warn!("the copy of the record is damaged");
     }
@@ -40,7 +40,7 @@ fn write(volume: &Path, copy: &RecordCopy) -> Result<()> {
         volume.join(FILE).with_extension("partial"),
     );
     let mut file = File::create(&partial)?;
-    file.write_all(format!("{:x}\n{json}", Sha256::digest(&json)).as_bytes())?;
+    file.write_all(format!("{}\n{json}", hex::encode(Sha256::digest(&json))).as_bytes())?;
     file.sync_all()?;
     fs::rename(partial, volume.join(FILE))?;
     Ok(File::open(volume)?.sync_all()?)

@@ -15,7 +15,7 @@ use super::*;
 const VERSION: Version = Version::DEFAULT;
 
 fn hash(content: impl AsRef<[u8]>) -> String {
-    format!("{:x}", Sha256::digest(content))
+    hex::encode(Sha256::digest(content))
 }
 
 /// A mirror in which each program's content is its name, and room for caches.

@@ -63,7 +63,7 @@ impl Share {
         let taken = self
             .budget
             .held
-            .fetch_update(Ordering::Relaxed, Ordering::Relaxed, |held| {
+            .try_update(Ordering::Relaxed, Ordering::Relaxed, |held| {
                 held.checked_add(more).filter(|held| *held <= bytes_max)
             });
         match taken {

@@ -1,7 +1,7 @@
 //! The random order of agents, from a seed that the caller passes in.
 
 use rand_xoshiro::SplitMix64;
-use rand_xoshiro::rand_core::{RngCore, SeedableRng};
+use rand_xoshiro::rand_core::{Rng, SeedableRng};
 
 /// splitmix64: small, fast and good enough for an order that is not contractual. Reference: Steele, Lea, Flood 2014.
 pub(super) struct SplitMix(SplitMix64);

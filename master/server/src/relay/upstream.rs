@@ -37,7 +37,7 @@ const AGENT_POLL_INTERVAL: Duration = Duration::from_millis(5);
 /// Serves the relays of all members. Every master does, because any may lead.
 pub(crate) async fn serve(context: Arc<Context>) {
     let mut tunnels = JoinSet::new();
-    for number in 0.. {
+    for number in 0..=u64::MAX {
         let tunnel = context.log.accept_tunnel().await;
         while tunnels.try_join_next().is_some() {}
         let LeaderView::Here { term } = *context.leader.peek() else {

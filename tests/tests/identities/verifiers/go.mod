@@ -1,3 +1,3 @@
 module mesoraft/handshake
 
-go 1.19
+go 1.27

@@ -13,8 +13,8 @@ use serde_json::Value;
 
 use crate::shell;
 
-/// The versions of rustdoc's JSON format that the tests have passed with. Rust 1.95 writes 57.
-const FORMATS: [u64; 1] = [57];
+/// The versions of rustdoc's JSON format that the tests have passed with. Rust 1.100 writes 61.
+const FORMATS: [u64; 1] = [61];
 /// The binary whose libraries are checked.
 const PRODUCT: &str = "mesoraft";
 /// Features that only serve this project's tests and are not part of the API.
@@ -178,7 +178,10 @@ impl Build {
         for feature in each(&artifact["features"]).filter(|feature| !TEST_FEATURES.contains(&text(feature))) {
             rustdoc.arg(format!("--cfg=feature={feature}"));
         }
-        rustdoc.arg(format!("-Ldependency={}", directory(&artifact["filenames"][0])));
+        // Each crate has a directory of its own, and rustdoc loads the indirect dependencies too.
+        let files = self.messages.iter().flat_map(|message| each(&message["filenames"]));
+        let directories = BTreeSet::from_iter(files.map(directory));
+        rustdoc.args(directories.iter().map(|it| format!("-Ldependency={it}")));
         for (name, dependency) in self.dependencies(id) {
             let file = text(&self.artifact(dependency)?["filenames"][0]);
             rustdoc.arg(format!("--extern={name}={file}"));

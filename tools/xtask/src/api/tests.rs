@@ -120,7 +120,7 @@ fn compare(old: &[Crate], new: &[Crate]) -> Vec<String> {
 }
 
 #[test]
-#[ignore = "needs the rustdoc of Rust 1.95"]
+#[ignore = "needs the rustdoc of Rust 1.100"]
 fn each_kind_of_break_is_reported() {
     let report = Sources::new("breaks").compare(BREAKS);
     for (index, [old, new, expected]) in BREAKS.iter().enumerate() {
@@ -134,13 +134,13 @@ fn each_kind_of_break_is_reported() {
 }
 
 #[test]
-#[ignore = "needs the rustdoc of Rust 1.95"]
+#[ignore = "needs the rustdoc of Rust 1.100"]
 fn compatible_changes_pass() {
     assert_eq!(Sources::new("compatible").compare(COMPATIBLE), [""; 0]);
 }
 
 #[test]
-#[ignore = "needs the rustdoc of Rust 1.95"]
+#[ignore = "needs the rustdoc of Rust 1.100"]
 fn a_returned_type_is_checked_without_a_public_path() {
     let old = "mod a { pub struct S(pub u8); } pub fn f() -> a::S {}";
     let new = "mod b { pub struct S(pub i8); } pub fn f() -> b::S {}";
@@ -149,7 +149,7 @@ fn a_returned_type_is_checked_without_a_public_path() {
 }
 
 #[test]
-#[ignore = "needs the rustdoc of Rust 1.95"]
+#[ignore = "needs the rustdoc of Rust 1.100"]
 fn a_type_is_followed_into_another_crate() {
     let sources = Sources::new("crates");
     let old = sources.document("sample", "pub struct S {} pub fn f(_: S) {}");
@@ -161,14 +161,14 @@ fn a_type_is_followed_into_another_crate() {
 }
 
 #[test]
-#[ignore = "needs the rustdoc of Rust 1.95"]
+#[ignore = "needs the rustdoc of Rust 1.100"]
 fn an_unknown_format_is_an_error() {
     let error = Crate::parse(r#"{"format_version": 1}"#).err().unwrap();
     assert!(error.to_string().contains("unsupported rustdoc JSON format 1"));
 }
 
 #[test]
-#[ignore = "needs the rustdoc of Rust 1.95"]
+#[ignore = "needs the rustdoc of Rust 1.100"]
 fn an_empty_or_malformed_baseline_is_an_error() {
     let sources = Sources::new("baseline");
     assert!(read_baseline(&sources.0).is_err());
@@ -177,7 +177,7 @@ fn an_empty_or_malformed_baseline_is_an_error() {
 }
 
 #[test]
-#[ignore = "needs the rustdoc of Rust 1.95"]
+#[ignore = "needs the rustdoc of Rust 1.100"]
 fn additions_must_be_listed_and_able_to_grow() {
     let sources = Sources::new("additions");
     let list = |source: &str| items::list(&[sources.document("s", source)], &Listing::default()).unwrap();

@@ -9,7 +9,7 @@ use anyhow::{Context, Result, bail};
 use super::pip;
 use crate::{packages, shell};
 
-const COPY_DEPENDENCIES: &str = "org.apache.maven.plugins:maven-dependency-plugin:2.8:copy-dependencies";
+const COPY_DEPENDENCIES: &str = "org.apache.maven.plugins:maven-dependency-plugin:3.11.0:copy-dependencies";
 
 /// Each subdirectory of `sources` is installed under the same name in `destination`, which is below `target`.
 pub(crate) struct Collection {
@@ -51,6 +51,7 @@ impl Collection {
             Command::new("javac")
                 .args([
                     "-J-XX:TieredStopAtLevel=1",
+                    "--release=25",
                     "-proc:none",
                     "-nowarn",
                     "-cp",

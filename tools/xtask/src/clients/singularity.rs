@@ -9,7 +9,7 @@ use anyhow::{Context, Result, ensure};
 use crate::{packages, shell};
 
 /// The goal that downloads one artifact, from wherever Maven's settings say.
-const COPY: &str = "org.apache.maven.plugins:maven-dependency-plugin:2.8:copy";
+const COPY: &str = "org.apache.maven.plugins:maven-dependency-plugin:3.11.0:copy";
 
 /// Coordinates, file name and SHA-256 of each jar. The ZooKeeper client inside Singularity's jar, 3.4.14, cannot connect
 /// on Java 14 and later (ZOOKEEPER-3779); the tests put 3.4.12 before it on the class path.

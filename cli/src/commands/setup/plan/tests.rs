@@ -126,7 +126,7 @@ fn local(role: Role, day: Day, token: Token) -> Local {
 fn case(kind: Kind, day: Day, token: Token) -> (Flags, Locals, Cluster) {
     let (mut flags, mut machine) = (Flags::default(), empty_machine());
     let role = if kind == Kind::Agent { Role::Agent } else { Role::Master };
-    flags.token = Some(role).filter(|_| token != Token::Missing);
+    flags.token = (token != Token::Missing).then_some(role);
     if kind == Kind::Agent {
         machine[1] = local(Role::Agent, day, token);
     } else {

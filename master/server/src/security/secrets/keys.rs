@@ -115,7 +115,7 @@ impl SecretsKeys {
     pub(crate) fn tickets(&self, subject: String) -> impl Iterator<Item = Token> {
         self.iter().filter_map(move |key| {
             let digest = key.for_tickets.clone().chain_update(&subject).finalize().into_bytes();
-            Token::parse(&format!("{digest:.32x}"))
+            Token::parse(&hex::encode(&digest[..16]))
         })
     }
 
@@ -152,9 +152,9 @@ impl Key {
     fn new(bytes: &[u8; 32]) -> Key {
         let for_tickets = Sha256::new_with_prefix("agent tickets").chain_update(bytes).finalize();
         Key {
-            for_tickets: Mac::new_from_slice(&for_tickets).expect("HMAC takes keys of any length"),
+            for_tickets: Hmac::new_from_slice(&for_tickets).expect("HMAC takes keys of any length"),
             cipher: XChaCha20Poly1305::new(bytes.into()),
-            id: format!("{:.8x}", Sha256::digest(bytes)),
+            id: format!("{:.8}", hex::encode(Sha256::digest(bytes))),
             for_backups: Sha256::new_with_prefix("Kubernetes backups")
                 .chain_update(bytes)
                 .finalize()

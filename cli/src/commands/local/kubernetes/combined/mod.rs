@@ -105,7 +105,7 @@ pub(super) async fn program() -> anyhow::Result<PathBuf> {
     let version = Command::new("go").arg("version").stdout(Stdio::null()).status().await;
     if let Err(error) = version {
         bail!(
-            "--kubernetes: cannot start Go ({error}): install Go 1.26 or later from https://go.dev/dl, or build \
+            "--kubernetes: cannot start Go ({error}): install Go 1.27 or later from https://go.dev/dl, or build \
              {SOURCES} elsewhere and set {VARIABLE} to the binary"
         );
     }
