@@ -196,6 +196,8 @@ impl Server {
                     .then_some(EventKind::ChildrenChanged)
                     .or_else(|| missed(self.tree_for(client, path).node(path)))
                 {
+                    // As in `notify`, only those who may read a node learn of its changes.
+                    Some(_) if self.access(client, path, Acl::READ).err() == Some(Code::NO_AUTH) => {}
                     Some(event) => client.send(|out| encode_event(event, path, -1, out)),
                     None => self.watch(client, kind, path),
                 }

@@ -372,6 +372,33 @@ async fn a_client_with_too_many_watches_is_disconnected_and_cannot_lock_out_agen
     assert!(ensemble.stores[0].gauges().contains(&("watches", 1)));
 }
 
+#[tokio::test(start_paused = true)]
+async fn restored_watches_report_only_nodes_that_the_client_may_read() {
+    use zookeeper_tree::Acl;
+    let ensemble = Ensemble::start(Settings::default());
+    for (path, permissions, events) in [("/open", Acl::READ, 3), ("/secret", Acl::ADMIN, 0)] {
+        let mut client = ensemble.connect(0).await;
+        let create = Operation::Create(zookeeper_tree::Create {
+            path: path.to_owned(),
+            data: None,
+            acl: vec![Acl::world(permissions)],
+            mode: 0,
+            ttl_ms: None,
+            with_stat: false,
+        });
+        client.call(Request::Write(create)).await.unwrap();
+        let watches = crate::protocol::SetWatches {
+            data: vec![path.to_owned()],
+            exist: vec![path.to_owned()],
+            children: vec![path.to_owned()],
+            ..Default::default()
+        };
+        client.call(Request::SetWatches(Box::new(watches))).await.unwrap();
+        client.call(watch("/")).await.unwrap();
+        assert_eq!(client.events, events, "{path}");
+    }
+}
+
 /// One transaction yields 640 MB of events.
 #[tokio::test(start_paused = true)]
 async fn a_large_fan_out_reaches_every_reader_and_disconnects_only_those_that_do_not_read() {
