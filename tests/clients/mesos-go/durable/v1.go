@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"log"
 	"net/http"
 	"sync/atomic"
 	"time"
@@ -33,7 +34,8 @@ func startV1(f *framework) (master, error) {
 	v1.isUp.Store(false)
 	do := httpcli.With(httpcli.Timeout(5*time.Second), httpcli.TLSConfig(f.options.access.tls))
 	client := httpcli.New(
-		httpcli.Endpoint("http://"+f.options.masters+"/api/v1/scheduler"),
+		// toLeader fills in the host. A list of addresses is not a valid one.
+		httpcli.Endpoint("http://leader/api/v1/scheduler"),
 		httpcli.Do(toLeader(f.options.masters, f.options.access, do)),
 	)
 	frameworkID := func() string {
@@ -58,7 +60,8 @@ func startV1(f *framework) (master, error) {
 			controller.WithFrameworkID(frameworkID),
 			controller.WithEventHandler(events.HandlerFunc(v1.handle)),
 			controller.WithRegistrationTokens(backoff.Notifier(100*time.Millisecond, time.Second, ctx.Done())),
-			controller.WithSubscriptionTerminated(func(error) {
+			controller.WithSubscriptionTerminated(func(err error) {
+				log.Printf("the subscription has ended: %v", err)
 				if v1.isUp.Swap(false) == true {
 					f.journal.write("disconnected", nil)
 				}
