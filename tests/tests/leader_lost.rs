@@ -55,11 +55,11 @@ fn all_three_masters_killed_at_once_lose_nothing() -> Result<()> {
     let (mut cluster, mut framework) = busy_cluster()?;
     for _ in 0..2 {
         disturb(&mut cluster, &mut framework, |cluster, _| {
-            for index in 0..3 {
-                cluster.masters[index].kill9()?;
+            for master in &mut cluster.masters[..3] {
+                master.kill9()?;
             }
-            for index in 0..3 {
-                cluster.masters[index].start()?;
+            for master in &mut cluster.masters[..3] {
+                master.start()?;
             }
             Ok(())
         })?;

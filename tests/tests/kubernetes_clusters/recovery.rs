@@ -104,8 +104,8 @@ fn soak_a_failing_member_moves_and_one_survivor_rebuilds_the_cluster_without_los
     })?;
 
     // The last machine sends the requests to the Service.
-    for lost in 1..3 {
-        cluster.fleet.machines[lost].power_off()?;
+    for machine in &mut cluster.fleet.machines[1..3] {
+        machine.power_off()?;
     }
     eventually_says("mesoraft kubernetes rebuild", || {
         cluster.fleet.mesoraft("kubernetes status prod")
@@ -114,8 +114,8 @@ fn soak_a_failing_member_moves_and_one_survivor_rebuilds_the_cluster_without_los
         cluster.fleet.mesoraft("kubernetes status prod")
     })?;
     cluster.operate("rebuild prod --yes")?;
-    for lost in 1..3 {
-        cluster.fleet.machines[lost].power_on()?;
+    for machine in &mut cluster.fleet.machines[1..3] {
+        machine.power_on()?;
     }
     cluster.recovers("the rebuild")?;
     cluster.fleet.passed()
