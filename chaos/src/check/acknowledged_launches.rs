@@ -265,7 +265,9 @@ mod tests {
     use super::*;
     use crate::check::Finding;
     use crate::check::fixture::{Story, held, violated};
+    use crate::fault::FaultKind;
     use crate::history::note::Note;
+    use crate::history::{FaultRecord, Record};
     use crate::hollow::SHUT_DOWN;
 
     fn received() -> Sight {
@@ -361,6 +363,34 @@ mod tests {
         let mut removed = running();
         removed.write("agent-use/a", "gone");
         assert_eq!(lose(removed, "TASK_GONE_BY_OPERATOR"), Some(vec!["agent-ended"]));
+    }
+
+    #[test]
+    fn the_updates_of_a_real_agent_stand_for_its_reports() {
+        let mut story = Story::on(crate::conditions::Conditions::default().append_to(""));
+        let launch = story.launch("t", "o1");
+        story.ok(launch, "");
+        // This would excuse any loss of a task that has not started.
+        story.record(Record::Fault(FaultRecord {
+            at: story.now,
+            number: 0,
+            kind: FaultKind::PartitionClients,
+            targets: Vec::new(),
+            detail: String::new(),
+            ended: false,
+        }));
+        story.saw("s", Story::updated("t", "TASK_RUNNING", "u1"));
+        assert_eq!(lose(story.clone(), "TASK_UNREACHABLE"), Some(vec!["agent-lost"]));
+        for (state, uuid, excuses) in [
+            ("TASK_KILLED", "u2", Some(vec![])),
+            ("TASK_GONE", "u2", Some(vec![])),
+            ("TASK_KILLED", "", None),
+            ("TASK_KILLING", "u2", None),
+        ] {
+            let mut story = story.clone();
+            story.saw("s", Story::updated("t", state, uuid));
+            assert_eq!(lose(story, "TASK_UNKNOWN"), excuses, "{state} '{uuid}'");
+        }
     }
 
     #[test]

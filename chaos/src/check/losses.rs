@@ -14,7 +14,7 @@ use std::ops::Range;
 use super::excuses::{AGENT_ENDED, AGENT_LOST, FRAMEWORK_REMOVED, LATE_LAUNCH};
 use super::facts::Facts;
 use super::starvation::Starvation;
-use super::tasks::{Class, TaskKey, agents_that_write, class, ended_frameworks, outages, reports, statements};
+use super::tasks::{Class, TaskKey, agents_that_write, class, ended_frameworks, outages, reports, statements, updates};
 use crate::conditions::Conditions;
 use crate::fault::{AnyFault, FaultKind};
 use crate::history::note::Note;
@@ -94,13 +94,28 @@ impl<'a> Losses<'a> {
                 _ => continue,
             };
         }
+        let is_foreign = facts.run.is_some_and(|run| Conditions::split(&run.machine).1.is_none());
+        let writers = agents_that_write(facts);
+        // A real agent's reports are known only from its updates. Those of the masters have no UUID.
+        for update in updates(facts).filter(|it| !it.uuid.is_empty()) {
+            let Some(&(_, launched)) = launches.get(&update.task).filter(|it| !writers.contains(it.0)) else {
+                continue;
+            };
+            match class(update.state) {
+                Some(Class::Final) => ended.entry(update.task).or_insert(update.at),
+                // Others may see the loss before the framework does.
+                Some(Class::Gone) => denied.entry(update.task).or_insert(launched),
+                // On a foreign cluster, operators remove agents without a record.
+                _ if update.state == "TASK_RUNNING" && !is_foreign => started.entry(update.task).or_insert(update.at),
+                _ => continue,
+            };
+        }
         let no_checkpoint = facts.notes().filter_map(|(_, note)| match note {
             Note::NoCheckpoint { framework } => Some(framework),
             _ => None,
         });
         // Histories of release 0.6.0 lack the outages that this workload causes.
         let stops_agents = |it: &String| it == Workload::Agents.name();
-        let is_foreign = |machine: &str| Conditions::split(machine).1.is_none();
         Losses {
             launches,
             started,
@@ -110,10 +125,10 @@ impl<'a> Losses<'a> {
             frameworks: ended_frameworks(facts),
             no_checkpoint: no_checkpoint.collect(),
             agents: agents(facts),
-            writers: agents_that_write(facts),
+            writers,
             faults: faults(facts),
             unrecorded: (
-                facts.run.is_some_and(|run| is_foreign(&run.machine)),
+                is_foreign,
                 facts.run.is_some_and(|run| run.workloads.iter().any(stops_agents)) && outages(facts).is_empty(),
             ),
             aftermath: facts.paced(AFTERMATH),
