@@ -61,8 +61,35 @@ http.request = function (template, ...rest) {
   if (template.path === CALLS) {
     journal("request", { master: `${template.host}:${template.port}` });
   }
-  return request.call(this, template, ...rest);
+  return request.call(this, template, ...rest).prependListener("response", splitRecords);
 };
+
+/**
+ * Node.js 26 joins the HTTP chunks that arrive together, but the library needs one record in each `data` event.
+ * @param {http.IncomingMessage} response
+ */
+function splitRecords(response) {
+  if (!response.headers["mesos-stream-id"]) {
+    return;
+  }
+  const emit = response.emit.bind(response);
+  let pending = Buffer.alloc(0);
+  response.emit = (event, ...values) => {
+    if (event !== "data") {
+      return emit(event, ...values);
+    }
+    pending = Buffer.concat([pending, Buffer.from(values[0])]);
+    for (let newline; (newline = pending.indexOf("\n")) >= 0; ) {
+      const end = newline + 1 + Number(pending.subarray(0, newline));
+      if (end > pending.length) {
+        break;
+      }
+      emit("data", pending.toString("utf8", 0, end));
+      pending = pending.subarray(end);
+    }
+    return true;
+  };
+}
 
 const { Scheduler, Mesos, helpers } = require("mesos-framework");
 const { CommandInfo } = Mesos.getMesos();
