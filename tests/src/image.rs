@@ -179,11 +179,14 @@ pub fn with_libraries(programs: &[(&str, &Path)]) -> Result<BTreeMap<String, Pat
     for (name, program) in programs {
         files.insert(format!("bin/{name}"), program.to_path_buf());
         let listed = String::from_utf8(Command::new("ldd").arg(program).output()?.stdout)?;
-        files.extend(
-            listed
-                .split_whitespace()
-                .filter_map(|word| Some((word.strip_prefix('/')?.to_owned(), word.into()))),
-        );
+        for path in listed.split_whitespace().filter_map(|word| word.strip_prefix('/')) {
+            // An image has no `ld.so.cache`, so its loader searches only the default directories.
+            let name = match path.rsplit_once('/') {
+                Some((_, name)) if !path.trim_start_matches("usr/").starts_with("lib") => format!("usr/lib/{name}"),
+                _ => path.to_owned(),
+            };
+            files.insert(name, Path::new("/").join(path));
+        }
     }
     Ok(files)
 }

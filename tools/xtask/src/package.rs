@@ -140,3 +140,8 @@ fn tar(file: &Path, folder: &Path) -> Command {
         .current_dir(folder);
     tar
 }
+
+/// Searched first, because the host's loader may prefer a compiler's own `libgcc_s`, which is in no package.
+fn debian_libraries() -> String {
+    format!("/lib/{}-linux-gnu", std::env::consts::ARCH)
+}

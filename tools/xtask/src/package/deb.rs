@@ -8,7 +8,7 @@ use std::process::Command;
 use anyhow::{Context, Result};
 
 use super::tree::{SETTINGS, Tree, source};
-use super::{Release, SUMMARY};
+use super::{Release, SUMMARY, debian_libraries};
 use crate::shell;
 
 /// The package `mesoraft`.
@@ -72,6 +72,7 @@ fn libraries(release: &Release) -> Result<String> {
     Tree::at(release.staging.clone()).write("debian/control", "Source: mesoraft\n")?;
     let said = shell::output(
         Command::new("dpkg-shlibdeps")
+            .arg(format!("-l{}", debian_libraries()))
             .args(["-O", "deb/usr/bin/mesoraft"])
             .current_dir(&release.staging),
     )?;

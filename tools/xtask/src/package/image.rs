@@ -8,7 +8,7 @@ use std::process::Command;
 use anyhow::{Context, Result};
 
 use super::tree::Tree;
-use super::{Release, SUMMARY, tar};
+use super::{Release, SUMMARY, debian_libraries, tar};
 use crate::shell;
 
 /// The id that images without a distribution commonly run as.
@@ -79,7 +79,11 @@ fn public_authorities() -> Result<String> {
 
 /// Adds this host's libraries with their licenses, and their versions where vulnerability scanners look for them.
 fn add_libraries(tree: &Tree, program: &Path) -> Result<()> {
-    let linked = shell::output(Command::new("ldd").arg(program))?;
+    let linked = shell::output(
+        Command::new("ldd")
+            .arg(program)
+            .env("LD_LIBRARY_PATH", debian_libraries()),
+    )?;
     let mut packages = BTreeSet::from(["ca-certificates".to_owned()]);
     for library in linked.split_whitespace().filter(|word| word.starts_with('/')) {
         tree.copy(Path::new(library), library)?;
