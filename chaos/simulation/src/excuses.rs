@@ -8,7 +8,7 @@ use chaos::history::{Record, Rollback};
 
 use crate::checks::{
     BACKUP_READABLE, DAMAGE_REPAIRED, HOLD_LASTS, LAUNCHES_CONTINUE, LIFECYCLE, LIVENESS, MASTER_LIVES, QUORUM_LASTS,
-    RECOVERS, WRITES_SERVED, ZONES_RETURN,
+    RECOVERS, TASKS_SURVIVE, WRITES_SERVED, ZONES_RETURN,
 };
 use crate::network::HostId;
 use crate::oracle::{NEVER_GOES_BACK, ONE_LEADER, SAME_STATE};
@@ -82,7 +82,7 @@ excuses! {
         &[HISTORY, LIFECYCLE], "what changed after the image was taken", "the moment of the rollback";
     REPEATED_ID = "repeated-id",
         "even after an undetected rollback | cluster version 20",
-        &[HISTORY], "a cluster of an earlier version", "from when it gives an id again";
+        &[HISTORY, TASKS_SURVIVE], "a cluster of an earlier version", "from when it gives an id again";
     SECOND_BOOTSTRAP = "second-bootstrap",
         "masters with empty directories and no other member in their flags bootstrap a second cluster",
         &[RECOVERS, MASTER_LIVES], "each master of that cluster", "while it has that cluster's id";
@@ -117,6 +117,9 @@ excuses! {
     _LOST_RELEASE = "lost-release",
         "If that is the release of a reservation, the next reservation adds to it.",
         &["acknowledged-registers-kept", "linearizable-registers"], "that reservation", "from when its writer reserves again";
+    _UNDELIVERED = "undelivered-operation",
+        "It also loses earlier changes of reservations and volumes that have not reached their agent.",
+        &["acknowledged-registers-kept", "linearizable-registers"], "each that changed while its agent was stopped or cut off, if that lasted until the backup", "after the restore";
     _AGENT_LOST = "agent-lost",
         "A task may be reported as unreachable if a fault has cut its agent off from the leader",
         OF_TASKS, "the tasks of that agent", "until it has reregistered";

@@ -4,6 +4,8 @@
 pub(super) const ROLLBACK: &str = "rollback";
 /// A rollback may have lost the release of a reservation, and its writer has reserved again.
 pub(super) const LOST_RELEASE: &str = "lost-release";
+/// A change of a reservation or a volume may still have waited for its agent in the backup that was restored.
+pub(super) const UNDELIVERED_OPERATION: &str = "undelivered-operation";
 /// A fault may have cut the task's agent off from the leader.
 pub(super) const AGENT_LOST: &str = "agent-lost";
 /// The task started while its agent was unreachable, and has ended since.
@@ -27,6 +29,7 @@ pub(super) const UNSUPPORTED_CONDITIONS: &str = "unsupported-conditions";
 pub const EXCUSES: &[&str] = &[
     ROLLBACK,
     LOST_RELEASE,
+    UNDELIVERED_OPERATION,
     AGENT_LOST,
     LATE_LAUNCH,
     LOST_DENIAL,

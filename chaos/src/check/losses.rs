@@ -50,6 +50,8 @@ pub(super) struct Losses<'a> {
     writers: BTreeSet<&'a str>,
     /// Those that may affect any agent.
     faults: Vec<Range<Micros>>,
+    /// Those that stop agents or cut them off.
+    agent_faults: Vec<Range<Micros>>,
     /// Whether agents may have outages that are not in the history: real ones, and hollow ones.
     unrecorded: (bool, bool),
     aftermath: Micros,
@@ -127,6 +129,12 @@ impl<'a> Losses<'a> {
             agents: agents(facts),
             writers,
             faults: faults(facts),
+            agent_faults: periods(facts, |it| {
+                matches!(
+                    it.kind,
+                    FaultKind::AgentKill | FaultKind::AgentPause | FaultKind::PartitionClients
+                )
+            }),
             unrecorded: (
                 is_foreign,
                 facts.run.is_some_and(|run| run.workloads.iter().any(stops_agents)) && outages(facts).is_empty(),
@@ -176,6 +184,13 @@ impl<'a> Losses<'a> {
 
     fn was_killed_after_late_start(&self, task: TaskKey<'_>) -> bool {
         self.late.contains(&task) && (self.ended.contains_key(&task) || self.removal(task, Micros::MAX).is_some())
+    }
+
+    /// Whether one fault of the agents, or one outage of this agent, lasted for all of `time`.
+    pub(super) fn was_away(&self, agent: &str, time: Range<Micros>) -> bool {
+        let outages = self.agents.get(agent).into_iter().flat_map(|it| &it.outages);
+        let mut all = self.agent_faults.iter().chain(outages);
+        all.any(|it| it.start <= time.start && it.end >= time.end)
     }
 
     fn was_disturbed(&self, agent: &str, time: Range<Micros>) -> bool {
@@ -229,14 +244,19 @@ fn faults(facts: &Facts<'_>) -> Vec<Range<Micros>> {
         FaultKind::FrameworkKill => !fault.detail.starts_with(AnyFault::Overload.name()),
         kind => matches!(kind, FaultKind::ClockJump | FaultKind::ClockSkew),
     };
+    let rollbacks = super::parts::rollbacks(facts).into_iter().map(|it| it.began..it.ended);
+    let starved = Starvation::of(facts).0;
+    let faults = periods(facts, |fault| !is_harmless(fault));
+    faults.into_iter().chain(rollbacks).chain(starved).collect()
+}
+
+fn periods(facts: &Facts<'_>, counts: impl Fn(&FaultRecord) -> bool) -> Vec<Range<Micros>> {
     let mut faults: BTreeMap<u64, Range<Micros>> = BTreeMap::new();
-    for fault in facts.faults.iter().filter(|fault| !is_harmless(fault.is)) {
+    for fault in facts.faults.iter().filter(|fault| counts(fault.is)) {
         let time = faults.entry(fault.is.number).or_insert(fault.is.at..Micros::MAX);
         if fault.is.ended {
             time.end = fault.is.at;
         }
     }
-    let rollbacks = super::parts::rollbacks(facts).into_iter().map(|it| it.began..it.ended);
-    let starved = Starvation::of(facts).0;
-    faults.into_values().chain(rollbacks).chain(starved).collect()
+    faults.into_values().collect()
 }

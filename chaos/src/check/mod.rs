@@ -140,6 +140,9 @@ pub fn judge(history: &History) -> Vec<Judgement> {
             if OF_REGISTERS.contains(&rule.name) && parts::has_lost_release(&whole) {
                 findings.excuse(excuses::LOST_RELEASE);
             }
+            if OF_REGISTERS.contains(&rule.name) && !parts::undelivered(&whole, &rollbacks).is_empty() {
+                findings.excuse(excuses::UNDELIVERED_OPERATION);
+            }
         }
         findings.judgement(rule.name)
     };

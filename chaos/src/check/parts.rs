@@ -7,6 +7,7 @@
 //! * tasks that changed are left out for good, except that they must not start again;
 //! * so are reservations and volumes that changed, if the masters have not noticed the rollback;
 //! * a reservation whose release may be lost is left out once its writer adds to it;
+//! * so is a reservation or a volume whose earlier change may still have waited for its agent;
 //! * the numbers of the log go back, so replica samples, event streams and ZooKeeper sessions count only if they begin later.
 
 use std::borrow::Cow;
@@ -17,6 +18,7 @@ use zk_client::Code;
 
 use super::facts::Facts;
 use super::liveness;
+use super::losses::Losses;
 use super::tasks::{Class, TaskKey, class, stream_subject};
 use crate::history::note::{self, Note};
 use crate::history::zookeeper::{self, Observation};
@@ -48,6 +50,9 @@ pub(crate) fn parts(history: &History) -> Vec<Cow<'_, History>> {
                 lost.clone(),
                 rollbacks[..=index].iter().any(|it| it.is_undetected),
             );
+            after
+                .uncertain
+                .extend(undelivered(&facts, &rollbacks[..=index]).into_iter().map(|it| (it, 0)));
             let mut part = edit(history.clone(), |record| after.keeps(record));
             part.records.extend(interrupted_drains(&facts, &lost));
             parts.push(until(part, end));
@@ -67,6 +72,33 @@ fn lost_periods(rollbacks: &[Rollback]) -> impl Iterator<Item = Range<Micros>> {
 /// Whether a part leaves out a reservation because its release may be lost.
 pub(super) fn has_lost_release(facts: &Facts<'_>) -> bool {
     lost_periods(&rollbacks(facts)).any(|lost| !blind_reservations(facts, &lost).is_empty())
+}
+
+/// The reservations and volumes with a change that a restored backup may have, but not their agent. A restore drops it.
+pub(super) fn undelivered<'a>(facts: &Facts<'a>, rollbacks: &[Rollback]) -> BTreeSet<&'a str> {
+    let mut objects = BTreeSet::new();
+    for restore in rollbacks.iter().filter(|it| !it.is_undetected) {
+        let losses = Losses::of(facts);
+        let writes = facts
+            .calls
+            .iter()
+            .map(|call| call.is)
+            .filter(|it| it.is_write() && !it.is_refused());
+        for call in writes.filter(|it| it.called < restore.kept_until) {
+            let since = call.latest().min(restore.kept_until);
+            let waits = |agent| losses.was_away(agent, since..restore.kept_until);
+            objects.extend(register_of(&call.operation).filter(|it| agent_of(it).is_some_and(waits)));
+        }
+    }
+    objects
+}
+
+/// Of a reservation or a volume.
+fn agent_of(object: &str) -> Option<&str> {
+    let rest = object
+        .strip_prefix("reservation/")
+        .or_else(|| object.strip_prefix("volume/"))?;
+    rest.split('/').next()
 }
 
 /// Blanks the records that `keeps` rejects.
@@ -164,8 +196,7 @@ impl<'a> After<'a> {
         for call in facts.calls.iter().filter(|it| it.is.is_write() && overlaps(it.is)) {
             changed.extend(tasks_of(&call.is.operation));
             calls.insert(call.is.id);
-            let is_on_agent = |object: &&str| ["reservation/", "volume/"].iter().any(|it| object.starts_with(it));
-            let repeated = register_of(&call.is.operation).filter(|it| is_undetected && is_on_agent(it));
+            let repeated = register_of(&call.is.operation).filter(|it| is_undetected && agent_of(it).is_some());
             uncertain.extend(repeated.map(|it| (it, 0)));
         }
         for (_, seen, sight) in facts.sights() {
@@ -395,6 +426,24 @@ mod tests {
             story.read("reservation/a/role", "4");
             assert_eq!(violated(&story), expected, "{lost:?} {later:?}");
             assert_eq!(has_lost_release(&Facts::of(&story.history())), expected.is_empty());
+        }
+    }
+
+    #[test]
+    fn a_restore_loses_an_earlier_reservation_only_if_its_agent_was_away_until_the_backup() {
+        for (is_back, expected) in [(false, &[][..]), (true, &REGISTERS)] {
+            let mut story = Story::default();
+            story.saw("a", Story::registered());
+            story.saw("harness", Note::AgentAway { host: "a".into() }.to_sight());
+            let call = story.write("reservation/a/role", "1");
+            story.ok(call, "");
+            if is_back {
+                story.saw("harness", Note::AgentBack { host: "a".into() }.to_sight());
+            }
+            story.now += 2;
+            story.record(Rollback::new(story.now - 1, story.now, story.now).into());
+            story.read("reservation/a/role", "");
+            assert_eq!(violated(&story), expected, "{is_back}");
         }
     }
 
