@@ -19,6 +19,7 @@ use tokio::time::sleep;
 
 use super::{LAUNCHES_CONTINUE, TASKS_SURVIVE};
 use crate::cluster::{HTTP_PORT, RAFT_PORT, master_list, millis};
+use crate::excuses::REPEATED_ID;
 use crate::lifecycle::{AGENT_PORT, AgentMachine};
 use crate::network::HostId;
 use crate::plan::RealAgents;
@@ -225,11 +226,16 @@ impl Run {
         }
         let killed = self.agents.machines.iter().find(|agent| !has_service(agent));
         let killed = killed.map(|agent| format!("the service on {} was killed", self.net.name(agent.host)));
-        let removed = seen
-            .borrow()
-            .ended
-            .as_ref()
-            .map(|reason| format!("the framework has ended: {reason}"));
+        let mut ended = seen.borrow().ended.clone();
+        // Another framework that was given its id takes it over.
+        let may_share_id = !self.has_unique_ids() && self.oracle.excuses.first_rollback().is_some();
+        if ended
+            .take_if(|it| may_share_id && it.contains("Framework failed over"))
+            .is_some()
+        {
+            self.oracle.excuses.note(REPEATED_ID, TASKS_SURVIVE);
+        }
+        let removed = ended.map(|reason| format!("the framework has ended: {reason}"));
         self.verdict_if(self.recorder.progress().faults > 0, TASKS_SURVIVE, killed.or(removed));
         Ok(())
     }

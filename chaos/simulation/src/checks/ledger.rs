@@ -172,6 +172,9 @@ impl Run {
 
     /// A commit is recorded on disk with the next entry.
     fn read_ledger(&mut self, host: HostId) {
+        // The status of a master that catches up can be older than what it serves.
+        let leader = self.machines[host].status.leader.and_then(|it| self.host_of(it));
+        let leaders_log = leader.and_then(|it| self.machines[it].status.last_log);
         let (machine, readings, at) = (&mut self.machines[host], &mut self.checks.ledger.readings, now_micros());
         let Some(well_since) = machine.well_since else { return };
         if let Some(reading) = readings.get_mut(&host).filter(|it| well_since <= it.at) {
@@ -180,7 +183,7 @@ impl Run {
             }
             machine.kept.append(&mut reading.writes);
         }
-        let last_log = machine.status.last_log;
+        let last_log = machine.status.last_log.max(leaders_log);
         readings.extend(served_by(machine).map(|writes| (host, Reading { at, last_log, writes })));
     }
 

@@ -46,12 +46,17 @@ impl Run {
         }
         let restore = &mut self.faults.restore;
         let followed = restore.old.iter().copied().find(|host| !self.load.ignores(*host));
-        restore.is_followed |= followed.is_none();
+        restore.was_known |= followed.is_some();
+        restore.is_followed |= restore.was_known && followed.is_none();
         if restore.is_followed {
             self.counters.add("restore/clients-challenged", is_challenged.into());
             let what = followed.map(|host| format!("the clients have returned to {}", self.net.name(host)));
             self.verdict_if(is_challenged, RESTORE_FINAL, what);
         }
+    }
+
+    pub(super) fn has_unique_ids(&self) -> bool {
+        SUPPORTED - u32::from(self.plan.topology.is_outdated) >= UNIQUE_IDS_SINCE
     }
 
     /// An earlier cluster version may give an id again. The checkers would then mix up its two owners.
@@ -81,7 +86,7 @@ impl Run {
             }
         }
         let follows_rollback = self.oracle.excuses.first_rollback().is_some_and(|at| at < last_at);
-        if SUPPORTED - u32::from(self.plan.topology.is_outdated) >= UNIQUE_IDS_SINCE {
+        if self.has_unique_ids() {
             self.verdict_if(follows_rollback, IDS_UNIQUE, repeated.map(|(_, what)| what));
         } else if let Some((at, _)) = repeated.filter(|_| follows_rollback) {
             self.oracle.excuses.roll_back(REPEATED_ID, at, at);

@@ -135,7 +135,10 @@ impl Run {
         if self.machines[host].is_forgotten || !self.can_replace(host) {
             return Ok(false);
         }
-        if self.plan.operations().is_some() || random.percent(50) || !self.restore(Some((host, random.percent(50))))? {
+        // A master that still waits for a bootstrap has no old cluster, and would become a member of the restore.
+        let is_replaced = self.plan.operations().is_some() || random.percent(50);
+        let is_waiting = self.machines[host].status.cluster_id.is_none();
+        if is_replaced || is_waiting || !self.restore(Some((host, random.percent(50))))? {
             self.ask_to_remove(host, true)?;
         }
         self.machines[host].is_forgotten = true;

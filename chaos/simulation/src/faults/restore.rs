@@ -33,6 +33,8 @@ pub(crate) struct Restore {
     unfinished: Option<Arc<InitialState>>,
     /// The masters that were down during it, and when they returned.
     pub(crate) old: Vec<HostId>,
+    /// Whether the workloads have taken one of those for a voter. They may not have learnt its address yet.
+    pub(crate) was_known: bool,
     /// Whether the workloads have turned from those to the restore.
     pub(crate) is_followed: bool,
     is_return_due: bool,
