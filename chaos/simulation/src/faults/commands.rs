@@ -152,9 +152,14 @@ impl Run {
             match outcome {
                 Ok(repaired) => {
                     self.counters.add("master/scrub-repaired", repaired.len() as u64);
-                    machine
-                        .harm
-                        .take_if(|harm| harm.is_latent && harm.at < scrub.began && is_same_process);
+                    let scrubbed = (machine.harm).take_if(|it| it.is_latent && it.at < scrub.began && is_same_process);
+                    // An emptied master that waits for the others may still need a repair, but no restart for this damage.
+                    if let Some((mut harm, process)) = scrubbed.zip(machine.process.as_ref())
+                        && machine.status.applied.is_none()
+                    {
+                        (harm.is_latent, harm.at) = (false, process.started_at);
+                        machine.harm = Some(harm);
+                    }
                 }
                 Err(_) if is_same_process => self.scrub(scrub.host)?,
                 Err(_) => {}

@@ -145,8 +145,7 @@ impl Run {
         }
         self.counters.add(&format!("damage/{}", kind_of(path)), 1);
         let is_latent = machine.process.as_ref().is_some_and(|process| {
-            // A scrub does not refill an emptied master that waits for the others.
-            let serves = machine.master().is_some() && machine.status.applied.is_some();
+            let serves = machine.master().is_some();
             let is_past = |harm: &Harm| (serves || !harm.is_empty) && harm.at <= process.started_at;
             machine.harm.as_ref().is_none_or(|harm| harm.is_latent || is_past(harm))
         });
