@@ -118,9 +118,9 @@ impl Run {
         let is_restored = |run: &Run| !run.oracle.excuses.is_in_force(RESTORE) || run.oracle.excuses.covers(RECOVERS);
         self.run_until(REMEDY_WITHIN, is_restored)?;
         let needs_repair = self.machines.iter().any(|it| it.severity() > Some(Severity::Transient));
-        // Two voters have no quorum during a rolling restart.
-        let has_two_voters = self.machines.iter().any(|it| it.status.voters.len() == 2);
-        let is_changing = self.is_replacing() || (has_two_voters && !self.rolling_restart.is_empty());
+        // One or two voters have no quorum during a rolling restart.
+        let needs_all = self.machines.iter().any(|it| matches!(it.status.voters.len(), 1 | 2));
+        let is_changing = self.is_replacing() || (needs_all && !self.rolling_restart.is_empty());
         let has_rolled_back = self.oracle.excuses.first_rollback().is_some();
         let serves = |run: &Run| run.is_complete() && !run.oracle.excuses.is_in_force(RESTORE);
         if (needs_repair || is_changing || has_rolled_back) && !self.await_recovery(serves)? {
