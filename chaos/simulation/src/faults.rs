@@ -111,6 +111,8 @@ pub(crate) struct Faults {
     /// When the operator first changed who is a member.
     pub(crate) members_changed_at: Option<u64>,
     has_flipped_bit: bool,
+    /// A master got other initial members before it had a log.
+    has_changed_bootstrap: bool,
     next_node: u64,
     next_number: u64,
 }

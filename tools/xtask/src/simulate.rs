@@ -16,6 +16,7 @@ const SEEDS: &[&str] = &["--seed=1", "--seeds=60", "--minutes=3", "--exercise-al
 const REGRESSIONS: &[u64] = &[
     426, 548, 569, 753, 1367, 1923, 2091, 2288, 2625, 3402, 4287, 5631, 6223, 6454, 8236, 10134, 11798, 12580, 12667,
     12671, 14901, 15241, 17228, 17408, 17541, 17923, 22538, 23808, 30876, 31690, 31820, 32766, 34607, 35357, 39129,
+    46072,
 ];
 /// Planted bugs that few seeds find, and how many seeds they get. The simulator knows the faults for those of a guarantee.
 const CHEAP_BUGS: &[&str] = &[

@@ -180,6 +180,8 @@ impl Run {
             "node {}, initial cluster {:?}, join {:?}",
             config.node_id, config.initial_cluster, config.join
         );
+        self.faults.has_changed_bootstrap |=
+            machine.status.last_log.is_none() && config.initial_cluster != machine.config.initial_cluster;
         machine.outdated_config = Some(config);
         self.start(host).map(|()| detail)
     }

@@ -42,6 +42,7 @@ impl Run {
         if self.faults.began.is_some() {
             return Ok(());
         }
+        self.join_omitted_members()?;
         let is_disputed = self.says(report, STATES_DIFFER);
         for host in self.running() {
             let machine = &self.machines[host];
@@ -53,6 +54,26 @@ impl Run {
             } else if is_disputed && machine.master().is_some() && !self.faults.commands.is_scrubbing(host) {
                 self.counters.add("remedy/scrub", 1);
                 self.scrub(host)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// The first master has finished a bootstrap with other flags, and so without these.
+    fn join_omitted_members(&mut self) -> Result<()> {
+        let Some(leader) = self.known_leader().filter(|_| self.faults.has_changed_bootstrap) else {
+            return Ok(());
+        };
+        for host in self.members() {
+            let machine = &self.machines[host];
+            let is_listed = self.machines[leader]
+                .status
+                .members()
+                .any(|(node, _)| node == machine.node());
+            if !is_listed && machine.status.last_log.is_none() && machine.config.join.is_empty() {
+                self.counters.add("remedy/join-omitted", 1);
+                self.kill(host);
+                self.join(host, (false, false))?;
             }
         }
         Ok(())
