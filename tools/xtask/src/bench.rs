@@ -354,9 +354,11 @@ fn run(bench: &Bench, quick: bool, arguments: &[&str], binary: Option<&Path>, ta
     }
     all.extend(arguments);
     (bench.prepare)()?;
-    // Together, or what they share is compiled twice, with different features.
-    let mut build = shell::cargo(["build", "--release", "--package=mesoraft", "--bin=mesoraft"]);
-    shell::must(build.args(["--package", bench.package, "--bin", bench.program]))?;
+    let build = || shell::cargo(["build", "--release", "--package=mesoraft"]);
+    // Alone, as it is released: the benchmarks enable test features in crates that the product uses.
+    shell::must(build().arg("--bin=mesoraft"))?;
+    // With the product's package selected, third-party libraries keep their features and are not compiled again.
+    shell::must(build().args(["--package", bench.package, "--bin", bench.program]))?;
     let mut command = Command::new(shell::target().join("release").join(bench.program));
     command.args(all).current_dir(shell::root()).env(
         "MESORAFT_BIN",
