@@ -81,7 +81,7 @@ pub(crate) struct OpenStream {
 #[derive(Debug)]
 pub(crate) enum Input {
     /// A libprocess message.
-    Message(Message, Option<Token>),
+    Message(Message, Proof),
     /// The operator wants the agent to leave the cluster.
     Leave,
     /// See [`crate::members`].
@@ -306,7 +306,7 @@ impl Actor {
 
     fn take(&mut self, input: Input) -> Result<(), AgentError> {
         match input {
-            Input::Message(message, token) => return self.message(message, token),
+            Input::Message(message, proof) => return self.message(message, proof),
             Input::Leave => self.leave(),
             Input::SaveMembers(text, reply) => {
                 let path = Layout::new(self.config.work_dir.clone()).members();

@@ -88,14 +88,6 @@ pub enum AgentError {
         /// Who refused.
         master: String,
     },
-    /// The leading master knows this agent under another id; going on would mix two agents up.
-    #[error("the master assigned the id {given} to agent {own}")]
-    ForeignId {
-        /// This agent's id.
-        own: String,
-        /// The id given.
-        given: String,
-    },
 }
 
 /// A started agent.
@@ -156,7 +148,10 @@ impl Agent {
         let masters = masters.map_err(|error| AgentError::Config(ConfigError(format!("--master: {error}"))))?;
         let masters = masters.with_lineage(&config.lineage, None);
         let port = Port::new(&config, &masters, layout.clone(), inputs_sender.clone(), &seams);
-        let warnings = log_warnings(&config, &port, &seams);
+        let of_firewall = port.check_firewall();
+        let of_firewall =
+            of_firewall.map_err(|it| AgentError::Config(ConfigError(format!("--firewall_rules: {it}"))))?;
+        let warnings = log_warnings(&config, of_firewall, &seams);
         let (http, acls) = (port.access.known.clone(), port.access.acls.clone());
         let principals = port.access.principals.clone();
         let server = Server::start(seams.clone(), address, limits(), Arc::new(port))
@@ -313,8 +308,8 @@ fn limits() -> Limits {
     limits
 }
 
-fn log_warnings(config: &AgentConfig, port: &Port, seams: &Seams) -> Vec<String> {
-    let mut warnings = Vec::from_iter(config.warnings.iter().cloned().chain(port.firewall_warnings()));
+fn log_warnings(config: &AgentConfig, of_firewall: Vec<String>, seams: &Seams) -> Vec<String> {
+    let mut warnings = Vec::from_iter(config.warnings.iter().cloned().chain(of_firewall));
     let has_name = config.hostname.is_some()
         || matches!(
             config.default_hostname,

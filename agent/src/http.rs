@@ -10,6 +10,7 @@ mod help;
 mod monitoring;
 mod sessions;
 
+use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -24,7 +25,7 @@ use proto::limits::{Lease, Rejection};
 use proto::v1::agent::{Call as OperatorCall, Response, call as operator_call, response};
 use proto::v1::executor::{Call, call};
 use proto::v1::{Metric, VersionInfo};
-use seams::{Clock, Seams};
+use seams::{Clock, Gate, Seams, Stranger};
 use serde_json::json;
 use tokio::sync::{mpsc, oneshot};
 
@@ -98,6 +99,8 @@ impl Endpoint {
 pub(crate) struct Port {
     routes: Routes<Endpoint>,
     firewall: Firewall,
+    /// It passes strangers on, because executors may be any user.
+    gate: Option<Arc<Gate>>,
     inputs: mpsc::Sender<Input>,
     files: Files,
     sessions: Sessions,
@@ -138,6 +141,7 @@ impl Port {
         Port {
             routes,
             firewall: config.firewall.clone(),
+            gate: seams.network.gate(config.port),
             inputs,
             sessions: Sessions::new(&layout, config.supervisor.clone()),
             files: Files::new(layout),
@@ -146,8 +150,26 @@ impl Port {
         }
     }
 
-    pub(crate) fn firewall_warnings(&self) -> Vec<String> {
-        self.firewall.warnings(&self.routes)
+    pub(crate) fn check_firewall(&self) -> Result<Vec<String>, String> {
+        self.firewall.check(&self.routes)
+    }
+
+    fn stranger(&self, peer: SocketAddr) -> Option<Stranger> {
+        self.gate.as_ref()?.stranger(peer)
+    }
+
+    /// Whether more than the executors' calls lack authentication.
+    fn is_open(&self) -> bool {
+        self.gate.as_ref().is_some_and(|it| !it.is_partial)
+    }
+
+    fn proof(&self, peer: SocketAddr, token: Option<Token>) -> Proof {
+        Proof {
+            token,
+            source: peer.ip(),
+            stranger: self.stranger(peer),
+            is_port_open: self.is_open(),
+        }
     }
 
     /// The checks that every request has to pass, whether its body is buffered or streamed.
@@ -166,16 +188,23 @@ impl Port {
         if request.method != expected && !(expected == "GET" && request.method == "HEAD") {
             return Err(HttpResponse::method_not_allowed(&[expected], request.method));
         }
+        if let Some(stranger) = self
+            .stranger(request.peer)
+            .filter(|_| self.is_open() && endpoint.realm().is_some())
+        {
+            self.access.audit_log.begin(request, None).settle(Some(403));
+            return Err(HttpResponse::text(403, stranger.rejection()));
+        }
         Ok((endpoint, self.access.caller(endpoint.realm(), request).await?))
     }
 
     /// Toil's executor logs `/state` before it subscribes, and exits at a `401`. It gets a state that reveals nothing.
     async fn state_for_executor(&self, request: &HttpRequest) -> Option<HttpResponse> {
         let applies = request.method == "GET"
-            && self.access.lacks_credential(request)
+            && (self.access.lacks_credential(request) || (self.is_open() && self.stranger(request.peer).is_some()))
             && matches!(self.routes.lookup(&request.path), Some((Endpoint::State, _)))
             && self.firewall.reject(&self.routes, &request.path).is_none();
-        let question = applies.then(|| Question::StateForExecutor(request.peer.ip()))?;
+        let question = applies.then(|| Question::StateForExecutor(self.proof(request.peer, None)))?;
         Some(self.ask(&Rights::new(None, None), question).await).filter(|it| it.status == 200)
     }
 
@@ -288,10 +317,7 @@ impl Port {
         if let Err(rejection) = decoding::check_status(&call) {
             return rejected(rejection);
         }
-        let proof = Proof {
-            token: access::bearer_token(&request.headers),
-            source: request.peer.ip(),
-        };
+        let proof = self.proof(request.peer, access::bearer_token(&request.headers));
         if call.r#type != Some(call::Type::Subscribe as i32) {
             let (reply, answer) = oneshot::channel();
             self.put(Input::ExecutorCall {
@@ -433,7 +459,8 @@ impl Service for Port {
     }
 
     fn deliver_with_token(&self, message: Message, token: Option<Token>) -> BoxFuture<'_, ()> {
-        Box::pin(self.put(Input::Message(message, token)))
+        let proof = self.proof(message.peer, token);
+        Box::pin(self.put(Input::Message(message, proof)))
     }
 
     fn handle(&self, request: HttpRequest) -> BoxFuture<'_, HttpResponse> {

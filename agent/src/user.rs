@@ -38,6 +38,11 @@ pub(crate) fn groups(user: &str, identity: &Identity) -> Result<Vec<Gid>, String
     nix::unistd::getgrouplist(&name, identity.gid.into()).map_err(|error| failed(&error))
 }
 
+/// Whether `user` has this id. One that cannot be looked up has none.
+pub(crate) fn has_uid(user: &str, uid: u32) -> bool {
+    look_up(user).is_ok_and(|known| known.is_some_and(|it| it.uid == uid))
+}
+
 fn look_up(user: &str) -> nix::Result<Option<Identity>> {
     let of = |known: User| Identity {
         uid: known.uid.as_raw(),

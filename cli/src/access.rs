@@ -24,13 +24,10 @@ pub(crate) struct AccessFlags {
 }
 
 impl AccessFlags {
-    /// Reads the rules, and warns of what has no effect in them.
+    /// Reads the rules.
     pub(crate) fn acls(&self) -> Result<Option<Arc<Acls>>> {
         let Some(value) = &self.acls else { return Ok(None) };
-        let (acls, warnings) = load(value).context("Failed to load flag 'acls'")?;
-        for warning in warnings {
-            tracing::warn!("--acls: {warning}");
-        }
+        let acls = load(value).context("Failed to load flag 'acls'")?;
         tracing::info!(checksum = acls.checksum(), "ACLs loaded");
         Ok(Some(Arc::new(acls)))
     }
@@ -64,7 +61,7 @@ pub(crate) async fn with_last_lines<T>(audit_log: AuditLog, serving: impl Future
     outcome
 }
 
-fn load(value: &str) -> Result<(Acls, Vec<String>)> {
+fn load(value: &str) -> Result<Acls> {
     if value.trim_start().starts_with(['{', '[']) {
         return Ok(Acls::parse(value.as_bytes())?);
     }

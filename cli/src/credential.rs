@@ -37,6 +37,11 @@ impl CredentialFlag {
         Ok(masters.with_credential(credential.context("--credential")?))
     }
 
+    /// The certificate that masters with TLS are shown.
+    pub(crate) fn cert_file(&self) -> anyhow::Result<Option<PathBuf>> {
+        Ok(self.tls.settings(false)?.and_then(|it| Some(it.identity?.cert_file)))
+    }
+
     /// See [`crate::identity::IdentityDir::remaining_masters`]. A failed refresh is only a warning, as before any command.
     pub(crate) async fn remaining_masters(&self, masters: &MasterList) -> Option<MasterList> {
         let identity = self.tls.folder.identity()?;

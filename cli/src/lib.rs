@@ -15,6 +15,7 @@ mod backup_flags;
 mod commands;
 mod credential;
 mod duration;
+mod exposure;
 mod flags;
 mod hangup;
 mod host_flags;
@@ -26,6 +27,7 @@ mod patient_network;
 mod ports;
 mod private;
 mod process;
+mod process_list;
 mod question;
 mod removal;
 mod sandbox;
@@ -128,9 +130,18 @@ enum Command {
     Man(commands::man::Args),
     /// Print the version of this program
     Version,
+    /// Internal: migrate the installed services' files, and warn of a service that would not start
+    #[command(hide = true)]
+    AfterUpgrade(commands::setup::after_upgrade::Args),
     /// Internal: supervise a process for an agent
     #[command(name = agent::SUBCOMMAND, hide = true)]
     AgentExecutor(commands::agent_executor::Args),
+}
+
+impl Command {
+    fn is_service(&self) -> bool {
+        matches!(self, Command::Master(_) | Command::Agent(_))
+    }
 }
 
 /// Exit code of `mesoraft status` when it could not look: 1 and 2 speak of the cluster.
@@ -141,7 +152,7 @@ const BAD_USAGE: u8 = 2;
 /// Runs the command in the arguments of this process. Only for the binary: this is no stable API.
 #[doc(hidden)]
 pub fn main() -> ExitCode {
-    let arguments: Vec<OsString> = std::env::args_os().skip(1).collect();
+    let arguments: Vec<OsString> = process_list::arguments().skip(1).collect();
     // Each task waits for this, and building the parser of all commands takes longer than the rest of its start.
     if let [command, rest @ ..] = &arguments[..]
         && command == "agent-executor"
@@ -151,6 +162,11 @@ pub fn main() -> ExitCode {
     {
         return commands::agent_executor::main(commands::agent_executor::Args { args: rest.to_vec() });
     }
+    if let Err(error) = process_list::conceal() {
+        output::complain(&format!(
+            "warning: other users can read a secret in this command's arguments: {error}"
+        ));
+    }
     // Before the parser, which touches memory of many sizes.
     if arguments.first().is_some_and(|name| name == "master") {
         huge_pages::defer();
@@ -159,6 +175,10 @@ pub fn main() -> ExitCode {
     let variables =
         std::env::vars_os().filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)));
     let environment = variables.collect();
+    if let Err(error) = commands::setup::installed::complete_environment(&arguments, &environment) {
+        output::report_error(&format!("mesoraft: {error:#}"));
+        return ExitCode::FAILURE;
+    }
     flags::config_file::refresh(&arguments, &environment);
     let Read {
         command: Cli { command },
@@ -168,7 +188,11 @@ pub fn main() -> ExitCode {
         Ok(read) => read,
         Err(unread) => return explain(&unread, if is_status { STATUS_UNKNOWN } else { BAD_USAGE }),
     };
-    warnings.extend(settings_file::warnings(&environment));
+    match settings_file::warnings(&environment) {
+        Ok(found) => warnings.extend(found),
+        Err(_) if !command.is_service() => {}
+        Err(mistake) => return explain(&Unread::Refused(format!("mesoraft: {mistake}")), BAD_USAGE),
+    }
     if let Command::Agent(_) = command {
         // For what it starts beside each process of a task, too: small programs, which huge pages would double. An old kernel knows
         // nothing of this.
@@ -213,12 +237,15 @@ pub fn main() -> ExitCode {
         Command::Completions(args) => commands::completions::main(&args),
         Command::Man(args) => commands::man::main(&args),
         Command::Version => output::write_lines(Cli::command().render_version().lines()).map(|_| ExitCode::SUCCESS),
+        Command::AfterUpgrade(args) => Ok(commands::setup::after_upgrade::main(args)),
         Command::AgentExecutor(args) => Ok(commands::agent_executor::main(args)),
     };
     let code = result.unwrap_or_else(|error| {
         output::report_error(&format!("mesoraft: {error:#}"));
         if is_status {
             ExitCode::from(STATUS_UNKNOWN)
+        } else if error.is::<exposure::Refusal>() {
+            ExitCode::from(BAD_USAGE)
         } else {
             ExitCode::FAILURE
         }

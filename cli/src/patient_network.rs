@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
-use seams::{BoxStream, Listener, Network, Seams};
+use seams::{BoxStream, Gate, GatedNetwork, Listener, Network, Seams};
 use tokio::time::{Instant, sleep};
 
 use crate::process;
@@ -23,17 +23,13 @@ const PAUSE: Duration = Duration::from_millis(100);
 const COMMAND_LENGTH: usize = 80;
 
 /// The seams of a master or an agent.
-pub(crate) fn seams() -> Seams {
-    let real = Seams::real();
-    Seams {
-        network: Arc::new(PatientNetwork(real.network.clone())),
-        ..real
-    }
+pub(crate) fn seams(network: GatedNetwork) -> Seams {
+    Seams::real().with_network(Arc::new(PatientNetwork(network)))
 }
 
 /// Waits for a port that is in use, and says for whom it waits.
 #[derive(Debug)]
-struct PatientNetwork(Arc<dyn Network>);
+struct PatientNetwork(GatedNetwork);
 
 impl Network for PatientNetwork {
     fn listen(&self, address: SocketAddr) -> BoxFuture<'_, io::Result<Box<dyn Listener>>> {
@@ -74,6 +70,10 @@ impl Network for PatientNetwork {
     fn endpoints<'a>(&'a self, address: &'a str) -> BoxFuture<'a, Vec<String>> {
         self.0.endpoints(address)
     }
+
+    fn gate(&self, port: u16) -> Option<Arc<Gate>> {
+        self.0.gate(port)
+    }
 }
 
 /// The beginning of a command line, on one line.
@@ -92,7 +92,7 @@ mod tests {
     async fn a_port_that_becomes_free_is_waited_for() {
         let holder = TcpListener::bind("127.0.0.1:0").unwrap();
         let address = holder.local_addr().unwrap();
-        let network = seams().network;
+        let network = seams(GatedNetwork::default()).network;
         let mut listening = std::pin::pin!(network.listen(address));
         assert!(futures_util::poll!(&mut listening).is_pending(), "the port is in use");
         drop(holder);
@@ -103,7 +103,12 @@ mod tests {
     async fn a_port_that_stays_in_use_is_an_error_with_its_holder() {
         let holder = TcpListener::bind("127.0.0.1:0").unwrap();
         let address = holder.local_addr().unwrap();
-        let error = seams().network.listen(address).await.unwrap_err().to_string();
+        let error = seams(GatedNetwork::default())
+            .network
+            .listen(address)
+            .await
+            .unwrap_err()
+            .to_string();
         let expected = format!("port {} is held by process {} (", address.port(), std::process::id());
         assert!(error.starts_with(&expected), "{error}");
     }

@@ -1,5 +1,6 @@
 //! Stops a command early if its addresses or TLS flags cannot work.
 
+use std::net::{IpAddr, Ipv4Addr, UdpSocket};
 use std::time::Duration;
 
 use anyhow::bail;
@@ -14,6 +15,16 @@ use crate::output::complain;
 const PATIENCE: Duration = Duration::from_secs(3);
 /// How long a search for the leader runs before the ports are examined.
 const EXAMINE_AFTER: Duration = Duration::from_millis(200);
+
+/// Asks the routing table; no packet is sent.
+pub(crate) fn source_towards(master: &str) -> Option<Ipv4Addr> {
+    let socket = UdpSocket::bind((Ipv4Addr::UNSPECIFIED, 0)).ok()?;
+    socket.connect(master).ok()?;
+    match socket.local_addr().ok()?.ip() {
+        IpAddr::V4(address) => Some(address),
+        IpAddr::V6(_) => None,
+    }
+}
 
 /// Fails if retrying cannot help, because the TLS flags or the ports are wrong. An election or an outage is no failure.
 pub(crate) async fn check_masters(masters: &MasterList) -> anyhow::Result<()> {

@@ -4,7 +4,7 @@
 //! Messages never quote a value, which may be a secret.
 
 use std::collections::BTreeMap;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 #[cfg(test)]
 mod tests;
@@ -287,16 +287,31 @@ fn unescape(text: &str) -> String {
     value
 }
 
-/// For a service that `init` or `join` has installed: the lines of its settings file that have not reached it as they are
-/// meant. It may also have been started by a shell, which understands them.
-pub(crate) fn warnings(environment: &BTreeMap<String, String>) -> Vec<String> {
-    let file = environment.get("MESOS_TLS_DIR").map(Path::new).and_then(|identity| {
+/// The settings file of this process, if `init` or `join` has installed it, or if it is one of the packaged units.
+fn own_file(environment: &BTreeMap<String, String>) -> Option<PathBuf> {
+    let of_identity = environment.get("MESOS_TLS_DIR").map(Path::new).and_then(|identity| {
         let directory = identity.parent().filter(|it| it.ends_with("identity"))?;
         Some(directory.with_file_name(identity.file_name()?))
     });
+    of_identity.or_else(|| {
+        environment
+            .get("SYSTEMD_EXEC_PID")
+            .filter(|it| **it == std::process::id().to_string())?;
+        let groups = std::fs::read_to_string("/proc/self/cgroup").ok()?;
+        let (role, _) = groups.split_once("/mesoraft-")?.1.split_once(".service")?;
+        Some(Path::new("/etc/mesoraft").join(role))
+    })
+}
+
+/// The lines of a service's settings file that have not reached it as they are meant. It may also have been started by a
+/// shell, which understands them.
+///
+/// Errors: one of them is a restriction.
+pub(crate) fn warnings(environment: &BTreeMap<String, String>) -> Result<Vec<String>, String> {
+    let file = own_file(environment);
     // Only root may be able to read it.
     let Some((text, file)) = file.and_then(|it| Some((std::fs::read_to_string(&it).ok()?, it))) else {
-        return Vec::new();
+        return Ok(Vec::new());
     };
     let lines = parse(&text);
     let given = BTreeMap::from_iter(lines.iter().filter_map(|it| it.given.clone()));
@@ -309,6 +324,10 @@ pub(crate) fn warnings(environment: &BTreeMap<String, String>) -> Vec<String> {
             .or(line.given.as_ref());
         assignment.is_none_or(|(name, _)| environment.get(name) == given.get(name))
     };
-    let mistakes = lines.iter().filter(is_read_as_by_systemd).filter_map(Line::mistake);
-    mistakes.map(|it| format!("{}: {it}", file.display())).collect()
+    let judge = |line: &Line| {
+        let mistake = format!("{}: {}", file.display(), line.mistake()?);
+        let is_lifted = matches!(&line.meant, Ok(Some((name, _))) if crate::flags::restricts(name) && !environment.contains_key(name));
+        Some(if is_lifted { Err(mistake) } else { Ok(mistake) })
+    };
+    lines.iter().filter(is_read_as_by_systemd).filter_map(judge).collect()
 }

@@ -50,6 +50,11 @@ pub(crate) fn network(seams: &Seams, settings: Option<Settings>) -> anyhow::Resu
     Ok(network.transpose().context("cannot set up TLS")?.map(Arc::new))
 }
 
+/// Whether a port with these settings admits only clients with a trusted certificate.
+pub(crate) fn is_mutual(settings: Option<&Settings>) -> bool {
+    settings.is_some_and(|it| it.require_client_cert && !it.support_downgrade)
+}
+
 /// The one flag that is enough with the certificates of `mesoraft certs`.
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct TlsDir {

@@ -1,9 +1,11 @@
 //! What the framework is started with.
 
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::time::Duration;
 
 use client::MasterList;
+use seams::Gate;
 
 use crate::KubeletTls;
 
@@ -33,6 +35,8 @@ pub struct Config {
     pub kubelet_tls: KubeletTls,
     /// Where health and metrics are served. Default the kubelet's address with port 10255.
     pub status: SocketAddr,
+    /// Restricts the loopback ports without authentication to their owner; `None` with `--insecure`.
+    pub gate: Option<Arc<Gate>>,
     /// How long a process that waits to be the framework has to see the one that is do nothing. Default 8 s.
     pub lease_duration: Duration,
     /// Whether pods run that ask for protections which agents do not give, without them. Default no.
@@ -59,6 +63,7 @@ impl Config {
             kubelet,
             status: SocketAddr::new(kubelet.ip(), STATUS_PORT),
             kubelet_tls: KubeletTls::default(),
+            gate: Some(Arc::default()),
             ignores_security: false,
             lease_duration: Duration::from_secs(8),
             failover_timeout: Duration::from_secs(7 * 86_400),

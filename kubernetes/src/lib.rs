@@ -38,6 +38,7 @@ mod metrics;
 mod names;
 mod nodes;
 mod placement;
+mod plain_port;
 mod pod;
 mod quantity;
 mod server_tls;
@@ -215,7 +216,7 @@ async fn wait_and_lead(
     let metrics = Metrics::default();
     // Everything that goes on beside ends with this function.
     let mut beside = JoinSet::new();
-    beside.spawn(status_port::open(config.status, metrics.clone()).await?);
+    beside.spawn(status_port::open(&config, metrics.clone()).await?);
     let identity = format!(
         "{}-{}-{:08x}",
         config.kubelet,
@@ -233,7 +234,7 @@ async fn wait_and_lead(
         let mode = match kubelets {
             None => Mode::Tasks(Copies::keep(&cluster, &mut beside).await?),
             Some(own) => {
-                let extender = Extender::open(&own.config, config.kubelet, &mut election, &mut beside).await?;
+                let extender = Extender::open(&own.config, &config, &mut election, &mut beside).await?;
                 Mode::Kubelets(Box::new(
                     Kubelets::watch(own, extender, cluster.clone(), &mut beside).await?,
                 ))

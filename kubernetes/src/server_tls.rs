@@ -6,9 +6,11 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::net::{TcpListener, TcpStream};
+use axum::serve::Listener as _;
+use seams::Gate;
+use tokio::net::TcpStream;
 use tokio::sync::mpsc;
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::rustls::pki_types::pem::PemObject;
 use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer, PrivatePkcs8KeyDer};
@@ -17,14 +19,13 @@ use tokio_rustls::rustls::{RootCertStore, ServerConfig, crypto};
 use tokio_rustls::server::TlsStream;
 use user_file::Kind;
 
-use crate::KubeletTls;
+use crate::plain_port::Port;
+use crate::{Config, KubeletTls};
 
 /// A caller that has not proved itself by then is let go.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Connections that wait to be served.
 const WAITING_MAX: usize = 64;
-/// Pause when no connection can be accepted, for want of descriptors.
-const ACCEPT_RETRY: Duration = Duration::from_millis(100);
 
 /// Connections whose callers have proved who they are.
 pub(crate) struct Listener {
@@ -52,8 +53,10 @@ impl axum::serve::Listener for Listener {
 /// Listens.
 ///
 /// Errors: a sentence.
-pub(crate) async fn listen(address: SocketAddr, tls: &KubeletTls) -> Result<Listener, String> {
-    accept(address, settings(address, tls)?.0).await
+pub(crate) async fn listen(config: &Config) -> Result<Listener, String> {
+    let (address, tls) = (config.kubelet, &config.kubelet_tls);
+    let gate = config.gate.as_ref().filter(|_| tls.client_ca.is_none());
+    accept(address, settings(address, tls)?.0, gate).await
 }
 
 /// Listens for anybody, with a certificate that is made up and returned.
@@ -61,32 +64,19 @@ pub(crate) async fn listen(address: SocketAddr, tls: &KubeletTls) -> Result<List
 /// Errors: a sentence.
 pub(crate) async fn listen_self_signed(address: SocketAddr) -> Result<(Listener, CertificateDer<'static>), String> {
     let (settings, certificate) = settings(address, &KubeletTls::default())?;
-    Ok((accept(address, settings).await?, certificate))
+    Ok((accept(address, settings, None).await?, certificate))
 }
 
-async fn accept(address: SocketAddr, settings: ServerConfig) -> Result<Listener, String> {
+async fn accept(address: SocketAddr, settings: ServerConfig, gate: Option<&Arc<Gate>>) -> Result<Listener, String> {
     let acceptor = TlsAcceptor::from(Arc::new(settings));
-    let listener = TcpListener::bind(address)
-        .await
-        .and_then(seams::keep_alive)
-        .map_err(|error| error.to_string())?;
-    let address = listener.local_addr().map_err(|error| error.to_string())?;
+    let mut port = Port::bind(address, gate).await.map_err(|error| error.to_string())?;
+    let address = port.local_addr().map_err(|error| error.to_string())?;
     let (sender, proved) = mpsc::channel(WAITING_MAX);
     seams::spawn(async move {
-        let mut failures = recurring::RecurringBy::default();
         loop {
             let (stream, caller) = tokio::select! {
                 () = sender.closed() => return,
-                accepted = listener.accept() => match accepted {
-                    Ok(accepted) => accepted,
-                    Err(error) => {
-                        if failures.is_due_at_once(&error.raw_os_error()) {
-                            tracing::warn!(%error, "cannot accept a connection");
-                        }
-                        sleep(ACCEPT_RETRY).await;
-                        continue;
-                    }
-                },
+                accepted = port.accept() => accepted,
             };
             let (acceptor, sender) = (acceptor.clone(), sender.clone());
             seams::spawn(async move {

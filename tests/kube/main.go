@@ -22,6 +22,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -120,8 +121,11 @@ func run(name, dir string, flags []string) {
 			"--unsafe-no-fsync",
 		}, flags...))
 	case "kube-apiserver":
+		// A second --etcd-servers would add to the first.
+		if !slices.ContainsFunc(flags, func(flag string) bool { return strings.HasPrefix(flag, "--etcd-servers=") }) {
+			flags = append(flags, "--etcd-servers="+url(etcd))
+		}
 		start(apiserver.NewAPIServerCommand, append([]string{name,
-			"--etcd-servers=" + url(etcd),
 			"--bind-address=127.0.0.1",
 			"--advertise-address=127.0.0.1",
 			"--secure-port=" + api,

@@ -185,6 +185,9 @@ impl Builder {
                 let (address, work_dir) = ((self.agent_ip, agent_ports[index]), folder.join(format!("agent-{id}")));
                 let mut arguments = arguments::agent(&masters_for_agents, address.into(), &work_dir, AGENT_RESOURCES);
                 arguments.extend(self.agent_flags.iter().cloned());
+                arguments.extend(
+                    (!self.agent_ip.is_loopback() && self.conditions.is_none()).then(|| "--insecure".to_owned()),
+                );
                 node(format!("agent-{id}"), &binary, arguments, &folder)
             })
             .collect();

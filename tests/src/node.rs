@@ -76,6 +76,12 @@ impl Node {
         self.launch.arguments.push(format!("--{flag}={value}"));
     }
 
+    /// Listens at an address that is not loopback, with whatever protections it has.
+    pub fn open_at(&mut self, ip: &str) {
+        self.set_flag("ip", ip);
+        self.set_env("MESOS_INSECURE", "true");
+    }
+
     /// Adds an argument to the command line.
     pub fn add_argument(&mut self, argument: &str) {
         self.launch.arguments.push(argument.to_owned());

@@ -1,6 +1,7 @@
 //! Machines for `mesoraft init` and `mesoraft join` without root: each is a directory and a loopback address, with the default
 //! ports and settings. Tests drive them with shell scripts, as operators do; `site.sh` has the vocabulary.
 
+use std::cell::Cell;
 use std::fs;
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
@@ -11,6 +12,31 @@ use tempfile::TempDir;
 
 use crate::cluster::binary;
 use crate::processes;
+
+/// What has happened to a site's cluster when its script calls `age`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum History {
+    /// Nothing.
+    Installed,
+    /// The previous release has installed it.
+    Upgraded,
+    /// Its masters were lost, and it is back from a backup.
+    Restored,
+}
+
+thread_local! {
+    static HISTORY: Cell<History> = const { Cell::new(History::Installed) };
+}
+
+impl History {
+    /// Runs a test whose sites have this history.
+    pub fn of(self, test: fn() -> Result<()>) -> Result<()> {
+        let former = HISTORY.replace(self);
+        let outcome = test();
+        HISTORY.set(former);
+        outcome
+    }
+}
 
 /// Kills its processes when it is dropped.
 pub struct Site {
@@ -24,7 +50,11 @@ impl Site {
     pub fn new() -> Result<Site> {
         let folder = tempfile::Builder::new().prefix("mesoraft-site-").tempdir()?;
         fs::create_dir(folder.path().join("bin"))?;
-        std::os::unix::fs::symlink(binary()?, folder.path().join("bin/mesoraft"))?;
+        let first = match HISTORY.get() {
+            History::Upgraded => crate::releases::previous_binary()?,
+            History::Installed | History::Restored => binary()?,
+        };
+        std::os::unix::fs::symlink(first, folder.path().join("bin/mesoraft"))?;
         // A reserved port is a number that no parallel test has.
         let [high, low] = test_ports::free_port().to_be_bytes();
         Ok(Site {
@@ -50,6 +80,8 @@ impl Site {
         command
             .env("HOME", self.folder.path())
             .env("NET", &self.network)
+            .env("HISTORY", format!("{:?}", HISTORY.get()))
+            .env("CURRENT", binary()?)
             .env_remove("XDG_CONFIG_HOME");
         command.env(
             "MESORAFT_CONFIG",

@@ -12,7 +12,7 @@ pid() { cat $1/run/mesoraft-$2.pid; }
 is_gone() { ! grep -qs '^State:.[^Z]' /proc/$1/task/*/status; }
 stop() { kill -9 $(pid $1 $2); eventually is_gone $(pid $1 $2); }
 start() {
-  (set -a; . $1/etc/mesoraft/$2; exec mesoraft $2) >>$1/var/log/mesoraft-$2.log 2>&1 &
+  (set -a; . $1/etc/mesoraft/$2; exec mesoraft ${2/-/ }) >>$1/var/log/mesoraft-$2.log 2>&1 &
   echo $! >$1/run/mesoraft-$2.pid
 }
 
@@ -61,7 +61,37 @@ agent_id() { mesoraft api /slaves | python3 -c 'import json, sys
 print(*(it["id"] for it in json.load(sys.stdin)["slaves"] if it["active"] and f"@{sys.argv[1]}:" in it["pid"]))' $NET.$1 | grep .; }
 # identity_id N ROLE
 identity_id() { grep -m 1 -oP '(?<="id": ")\w+' $(identity $1 $2)/identity.json; }
+# node_id N
+node_id() { grep -oP '^MESOS_NODE_ID=\K\d+' $1/etc/mesoraft/master.installed; }
 # readdress N SERVICE M: edits the settings for the address of machine M.
-readdress() { sed -i "s/^MESOS_IP=.*/MESOS_IP=$NET.$3/" $1/etc/mesoraft/$2; }
+readdress() { echo MESOS_IP=$NET.$3 >>$1/etc/mesoraft/$2; }
 # clone N M: copies machine N as an image would, with its address in the settings.
 clone() { cp -a $1 $2; rm -f $2/run/*; sed -i "s|$PWD/$1/|$PWD/$2/|g" $(find $2/etc/mesoraft -maxdepth 1 -type f); }
+
+# Gives the cluster that has been set up so far the site's history. Until then, an upgraded site runs the previous release.
+age() {
+  local agents masters service file n
+  [ $HISTORY != Installed ] || return 0
+  agents=$(mesoraft agents list | grep -cw active || true)
+  masters=$(ls ?/run/mesoraft-master.pid | cut -c 1)
+  if [ $HISTORY = Upgraded ]; then
+    ln -sf $CURRENT bin/mesoraft
+    for service in master kubernetes-manager agent; do
+      for n in $(ls ?/run/mesoraft-$service.pid | cut -c 1); do
+        mesoraft after-upgrade --root=$n
+        # As configuration management would, keep only the operator's own lines.
+        file=$n/etc/mesoraft/$service
+        { grep -vxFf $file.installed $file || true; grep ^MESOS_TLS_DIR= $file; } >own; cp own $file
+        stop $n $service; start $n $service
+        eventually "grep -qz MESOS_WORK_DIR /proc/$(pid $n $service)/environ && mesoraft tokens list"
+      done
+    done
+  else
+    mesoraft snapshot save .backup
+    for n in $masters; do stop $n master; done
+    rm -r 1/var/lib/mesoraft/replicated_log
+    on 1 init --restore=.backup --secrets_key=1/etc/mesoraft/secrets.key
+    for n in ${masters#1}; do on $n join $(token master); done
+  fi
+  eventually "mesoraft tokens list && has_agents $agents"
+}

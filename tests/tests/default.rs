@@ -9,6 +9,7 @@ mod commands;
 mod containers;
 mod data_directory;
 mod health;
+mod histories;
 mod hostile_peers;
 mod identities;
 mod impostors;

@@ -18,3 +18,4 @@ fi
 if [ -d /run/systemd/system ]; then
     systemctl daemon-reload
 fi
+/usr/local/bin/mesoraft after-upgrade

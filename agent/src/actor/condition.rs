@@ -29,7 +29,6 @@ impl Actor {
     pub(super) fn condition(&self) -> Bytes {
         let reason = self.disk.is_full.then_some(DISK_FULL).or(self.outage.as_deref());
         let mut settings = self.book.warnings.clone();
-        settings.extend(self.book.acls.load().as_ref().and_then(|acls| acls.warning()));
         settings.extend(self.book.principals.warnings());
         let condition = Condition {
             reason: reason.unwrap_or_default().to_owned(),

@@ -3,7 +3,7 @@
 //! Source: Mesos `src/exec/exec.cpp`, and `registerExecutor` and `reregisterExecutor` in `src/slave/slave.cpp`.
 
 use std::collections::{HashMap, VecDeque};
-use std::net::{IpAddr, SocketAddrV4};
+use std::net::SocketAddrV4;
 use std::time::Duration;
 
 use libprocess::{EMPTY_UPID, Links, Message, Upid};
@@ -150,16 +150,14 @@ impl Driver {
 
 impl Actor {
     /// Handles a message from the driver of one of this agent's executors. Returns `None` for any other message.
-    pub(super) fn driver_message(&mut self, message: &Message) -> Option<()> {
-        let (from, source) = (message.from.as_ref()?, message.peer.ip());
+    pub(super) fn driver_message(&mut self, message: &Message, proof: Proof) -> Option<()> {
+        let (from, proof) = (message.from.as_ref()?, Proof { token: None, ..proof });
         match message.name.as_str() {
-            driver::REGISTER => self.register_driver(from, source, &decode(message)?),
-            driver::REREGISTER => self.reregister_driver(from, source, decode(message)?),
-            messages::STATUS_UPDATE => self.driver_call(
-                from,
-                source,
-                update_call(decode::<StatusUpdateMessage>(message)?.update),
-            ),
+            driver::REGISTER => self.register_driver(from, proof, &decode(message)?),
+            driver::REREGISTER => self.reregister_driver(from, proof, decode(message)?),
+            messages::STATUS_UPDATE => {
+                self.driver_call(from, proof, update_call(decode::<StatusUpdateMessage>(message)?.update))
+            }
             messages::EXECUTOR_TO_FRAMEWORK => {
                 let sent: ExecutorToFrameworkMessage = decode(message)?;
                 let call = Call {
@@ -169,16 +167,16 @@ impl Actor {
                     message: Some(call::Message { data: sent.data }),
                     ..Default::default()
                 };
-                self.driver_call(from, source, call)
+                self.driver_call(from, proof, call)
             }
             _ => None,
         }
     }
 
-    fn register_driver(&mut self, from: &Upid, source: IpAddr, message: &RegisterExecutorMessage) -> Option<()> {
+    fn register_driver(&mut self, from: &Upid, proof: Proof, message: &RegisterExecutorMessage) -> Option<()> {
         let (framework, executor) = (&message.framework_id.value, &message.executor_id.value);
         let container = self.book.awaited_container(framework, executor, None)?;
-        let proof = Proof { token: None, source };
+        self.book.is_user_of(framework, executor, proof).then_some(())?;
         if self.book.authenticate_executor(framework, executor, proof).is_err() {
             tracing::warn!(
                 framework_id = framework, executor_id = executor, %from,
@@ -193,10 +191,10 @@ impl Actor {
         Some(())
     }
 
-    fn reregister_driver(&mut self, from: &Upid, source: IpAddr, mut message: ReregisterExecutorMessage) -> Option<()> {
+    fn reregister_driver(&mut self, from: &Upid, proof: Proof, mut message: ReregisterExecutorMessage) -> Option<()> {
         let (framework, executor) = (&message.framework_id.value, &message.executor_id.value);
         let container = self.book.awaited_container(framework, executor, Some(from))?;
-        self.book.may_be_driver(framework, executor, source).then_some(())?;
+        self.book.may_be_driver(framework, executor, proof).then_some(())?;
         // mesos-go lists them in random order, with timestamps in whole seconds.
         message.updates.sort_by(|one, other| {
             let by_state = is_terminal(one.status.state).cmp(&is_terminal(other.status.state));
@@ -213,11 +211,11 @@ impl Actor {
         Some(())
     }
 
-    fn driver_call(&mut self, from: &Upid, source: IpAddr, call: Call) -> Option<()> {
+    fn driver_call(&mut self, from: &Upid, proof: Proof, call: Call) -> Option<()> {
         let (framework, executor) = (&call.framework_id.value, &call.executor_id.value);
         self.book
             .executor_driver(framework, executor)
-            .filter(|pid| *pid == from && self.book.may_be_driver(framework, executor, source))?;
+            .filter(|pid| *pid == from && self.book.may_be_driver(framework, executor, proof))?;
         if is_within_limit(&call)
             && let Err(Refusal(_, text)) = self.book.executor_call(call)
         {

@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use libprocess::{Message, Token};
+use libprocess::Message;
 use master_common::claim;
 use proto::internal::{
     AcknowledgeOperationStatusMessage, ApplyOperationMessage, CheckpointResourcesMessage,
@@ -19,6 +19,7 @@ use tokio::time::Instant;
 use super::senders::is_prober;
 use super::{Actor, PING_TIMEOUT, SHUTDOWN_GRACE_MAX, SHUTDOWN_LIMIT};
 use crate::AgentError;
+use crate::book::Proof;
 use crate::decoding::message as decode;
 use crate::messages::{self, from_master};
 
@@ -29,11 +30,20 @@ impl Actor {
     /// Takes one message.
     ///
     /// Errors: those that Mesos agents end for.
-    pub(super) fn message(&mut self, message: Message, token: Option<Token>) -> Result<(), AgentError> {
-        if message.to != crate::ACTOR_ID {
-            return self.authentication_message(&message, token);
+    pub(super) fn message(&mut self, message: Message, proof: Proof) -> Result<(), AgentError> {
+        if message.to == crate::ACTOR_ID && self.driver_message(&message, proof).is_some() {
+            return Ok(());
         }
-        if self.driver_message(&message).is_some() || !self.check_sender(&message, token) {
+        if let Some(stranger) = proof.stranger.filter(|_| proof.is_port_open) {
+            if self.rejections.is_due_at_once(&proof.source) {
+                tracing::warn!(name = message.name, "rejected a message. {}", stranger.rejection());
+            }
+            return Ok(());
+        }
+        if message.to != crate::ACTOR_ID {
+            return self.authentication_message(&message, proof.token);
+        }
+        if !self.check_sender(&message, proof.token) {
             return Ok(());
         }
         let is_leader = message.from.is_some() && message.from == self.leader.as_ref().map(|leader| leader.pid.clone());
@@ -101,14 +111,15 @@ impl Actor {
         match message.name.as_str() {
             from_master::REGISTERED => {
                 if let Some(registered) = decode::<SlaveRegisteredMessage>(message) {
-                    self.admitted(&registered)?;
+                    self.registered(&registered.slave_id.value, registered.connection);
                 }
             }
             from_master::REREGISTERED => {
                 if self.book.agent_id().is_none() {
                     tracing::info!("ignored a response to a previous agent at this address");
-                } else if let Some(registered) = decode::<SlaveReregisteredMessage>(message) {
-                    self.registered(&registered.slave_id.value, registered.connection)?;
+                } else if let Some(registered) = decode::<SlaveReregisteredMessage>(message)
+                    && self.registered(&registered.slave_id.value, registered.connection)
+                {
                     for reconciliation in &registered.reconciliations {
                         self.book.reconcile(reconciliation);
                     }
@@ -177,31 +188,21 @@ impl Actor {
         }
     }
 
-    /// A retry of the first registration can reach the master after it has marked this agent unreachable, and is then admitted
-    /// under a second id. Reregistering tells the master which agent is at this address.
-    fn admitted(&mut self, response: &SlaveRegisteredMessage) -> Result<(), AgentError> {
-        let given = &response.slave_id.value;
-        if self.book.agent_id().is_some_and(|own| own != given) {
-            tracing::warn!(given, "ignored the response to an outdated registration");
+    /// Returns false for the response to another id. A retry of the first registration can reach the master after it has marked
+    /// this agent unreachable, and is then admitted under a second id. Or the registration was that of this machine's agent
+    /// before a reinstallation. Reregistering tells the master which agent is at this address.
+    fn registered(&mut self, id: &str, connection: Option<MasterSlaveConnection>) -> bool {
+        if self.book.agent_id().is_some_and(|own| own != id) {
+            tracing::warn!(given = id, "ignored the response to an outdated registration");
             self.suspect();
-            return Ok(());
-        }
-        self.registered(given, response.connection)
-    }
-
-    fn registered(&mut self, id: &str, connection: Option<MasterSlaveConnection>) -> Result<(), AgentError> {
-        if let Some(own) = self.book.agent_id().filter(|own| *own != id) {
-            return Err(AgentError::ForeignId {
-                own: own.to_owned(),
-                given: id.to_owned(),
-            });
+            return false;
         }
         if self.ends_by.is_some() {
-            return Ok(());
+            return true;
         }
         if self.is_registered {
             tracing::info!(agent_id = id, "already registered");
-            return Ok(());
+            return true;
         }
         tracing::info!(agent_id = id, "registered");
         let seconds = connection.and_then(|connection| connection.total_ping_timeout_seconds);
@@ -218,7 +219,7 @@ impl Actor {
         if !self.condition().is_empty() {
             self.send_condition();
         }
-        Ok(())
+        true
     }
 
     /// The master wants this agent to end, with everything on it.

@@ -1,10 +1,12 @@
-//! Who may speak for a custom executor under `--authenticate_http_executors`.
+//! Who may speak for a custom executor under `--authenticate_http_executors`, and at a port without authentication.
 
 use std::net::IpAddr;
 
+use authorization::executor_user;
 use enrollment::{EXECUTOR_TOKENS_LABEL, Secrets};
 use libprocess::{Token, Upid};
 use proto::v1::FrameworkInfo;
+use seams::Stranger;
 
 use super::{Book, ExecutorKind, Refusal};
 
@@ -13,6 +15,10 @@ use super::{Book, ExecutorKind, Refusal};
 pub(crate) struct Proof {
     pub(crate) token: Option<Token>,
     pub(crate) source: IpAddr,
+    /// At a port without authentication: the caller is neither root nor the agent's user.
+    pub(crate) stranger: Option<Stranger>,
+    /// More than the executors' calls lack authentication.
+    pub(crate) is_port_open: bool,
 }
 
 /// Whether the executors of this framework need no tokens.
@@ -31,6 +37,19 @@ impl Book {
         self.authenticates_executors
     }
 
+    /// False for a stranger that neither has the executor's token nor runs as its user.
+    pub(crate) fn is_user_of(&self, framework: &str, executor: &str, proof: Proof) -> bool {
+        let Some(stranger) = proof.stranger else { return true };
+        let known = self.frameworks.get(framework);
+        let run = known.and_then(|it| Some((it.executors.get(executor)?, &it.info)));
+        run.is_some_and(|(run, framework)| {
+            (run.token.is_some() && run.token == proof.token)
+                || stranger
+                    .uid
+                    .is_some_and(|uid| crate::user::has_uid(executor_user(&run.info, framework), uid))
+        })
+    }
+
     /// Errors: the call lacks the token of the executor that it names. One that an earlier release started has none and needs
     /// none. One that is exempt needs none on this host.
     pub(crate) fn authenticate_executor(
@@ -39,6 +58,9 @@ impl Book {
         executor: &str,
         proof: Proof,
     ) -> Result<(), Refusal> {
+        if let Some(stranger) = proof.stranger.filter(|_| !self.is_user_of(framework, executor, proof)) {
+            return Err(Refusal(403, stranger.rejection()));
+        }
         let is_required = self.authenticates_executors;
         let is_local = is_required && self.is_own_address(proof.source);
         let Some(run) = self.executor_mut(framework, executor).filter(|_| is_required) else {
@@ -54,18 +76,26 @@ impl Book {
         ))
     }
 
-    /// Whether a message from `source` may be that of a v0 executor that has registered. One that did so before the flag was
-    /// set may be anywhere.
-    pub(crate) fn may_be_driver(&self, framework: &str, executor: &str, source: IpAddr) -> bool {
+    /// Whether a message may be that of a v0 executor that has registered. One that did so before the flag was set may be
+    /// anywhere.
+    pub(crate) fn may_be_driver(&self, framework: &str, executor: &str, proof: Proof) -> bool {
         let run = self.frameworks.get(framework).and_then(|it| it.executors.get(executor));
-        !(self.authenticates_executors && run.is_some_and(|it| it.is_exempt)) || self.is_own_address(source)
+        let is_anywhere = !(self.authenticates_executors && run.is_some_and(|it| it.is_exempt));
+        (is_anywhere || self.is_own_address(proof.source)) && self.is_user_of(framework, executor, proof)
     }
 
-    /// Whether a request from `source` may be that of an exempt executor that is starting.
-    pub(super) fn awaits_exempt_executor(&self, source: IpAddr) -> bool {
-        let mut runs = self.frameworks.values().flat_map(|it| it.executors.values());
-        self.is_own_address(source)
-            && runs.any(|it| it.kind == ExecutorKind::Custom && it.is_exempt && !it.is_subscribed)
+    /// Whether a request may be that of a starting executor that needs no token.
+    pub(super) fn awaits_executor(&self, proof: Proof) -> bool {
+        let is_open = proof.is_port_open && proof.stranger.is_some() && !self.authenticates_executors;
+        let mut runs = self
+            .frameworks
+            .iter()
+            .flat_map(|(id, it)| it.executors.iter().map(move |run| (id, run)));
+        (is_open || self.is_own_address(proof.source))
+            && runs.any(|(framework, (executor, run))| {
+                let is_starting = run.kind == ExecutorKind::Custom && !run.is_subscribed;
+                is_starting && (is_open || run.is_exempt) && self.is_user_of(framework, executor, proof)
+            })
     }
 
     fn is_own_address(&self, source: IpAddr) -> bool {

@@ -1,13 +1,11 @@
 //! Answers to questions about the agent's state: legacy `/state`, metrics, and the operator API's reads.
 
-use std::net::IpAddr;
-
 use authorization::{Action, Rights};
 use proto::v1::agent::{Call, Response, call, response};
 use proto::v1::{Resource, Task, TaskState};
 use serde_json::{Map, Value, json};
 
-use super::{Book, Executor, ExecutorKind, Framework, TaskEntry};
+use super::{Book, Executor, ExecutorKind, Framework, Proof, TaskEntry};
 use crate::config::MESOS_VERSION;
 
 /// What is asked.
@@ -17,8 +15,8 @@ pub(crate) enum Question {
     Sandboxes,
     /// Legacy `/state`.
     State,
-    /// The same, by an anonymous caller at this address that may be an executor.
-    StateForExecutor(IpAddr),
+    /// The same, by an anonymous caller that may be an executor.
+    StateForExecutor(Proof),
     /// A read of the operator API, and whether the answer is JSON.
     Operator(Box<Call>, bool),
 }
@@ -38,7 +36,7 @@ impl Book {
         match question {
             Question::Sandboxes => View::Json(json!(self.sandboxes_seen(rights))),
             Question::State => View::Json(self.state(rights)),
-            Question::StateForExecutor(source) if self.awaits_exempt_executor(*source) => {
+            Question::StateForExecutor(proof) if self.awaits_executor(*proof) => {
                 View::Json(json!({"version": MESOS_VERSION, "frameworks": [], "completed_frameworks": []}))
             }
             Question::StateForExecutor(_) => View::Unsupported,

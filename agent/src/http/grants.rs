@@ -65,9 +65,7 @@ impl Grants {
         else {
             return Ok(None);
         };
-        let acls = review
-            .acls
-            .map(|text| Acls::parse(text.as_bytes()).map(|(acls, _)| Arc::new(acls)));
+        let acls = review.acls.map(|text| Acls::parse(text.as_bytes()).map(Arc::new));
         let acls = acls.transpose().map_err(|error| unavailable(error.to_string()))?;
         self.watch(request, grant.to_owned());
         Ok(Some((

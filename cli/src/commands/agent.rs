@@ -21,6 +21,7 @@ use tracing::info;
 
 use crate::access::{AccessFlags, with_last_lines};
 use crate::duration::MesosDuration;
+use crate::exposure::{ExposureFlags, OpenPorts};
 use crate::flags::Declaration;
 use crate::hangup::Hangups;
 use crate::host_flags::{HostFlags, look_up_hostname};
@@ -118,6 +119,9 @@ pub(crate) struct Args {
 
     #[command(flatten)]
     host: HostFlags,
+
+    #[command(flatten)]
+    exposure: ExposureFlags,
 
     #[command(flatten)]
     access: AccessFlags,
@@ -226,13 +230,23 @@ struct HistoryFlags {
 /// Runs the agent until SIGTERM or SIGINT. Its tasks go on running; the next agent with this work directory finds them.
 /// On SIGUSR1 it unregisters and kills them, as an Apache Mesos agent does.
 pub(crate) fn main(args: Args, notes: &[String], warnings: Vec<String>) -> anyhow::Result<ExitCode> {
+    let open = args.open_ports()?;
+    // A cleanup has no client to serve, and the gate keeps them out.
+    if args.recover != "cleanup" {
+        let meta = args.work_dir.join("meta");
+        DataDir::new(args.work_dir.clone(), &Role::Agent).check_holder(args.tls.folder().identity(), &meta)?;
+        args.exposure.check("agent", args.ip, &open)?;
+    }
+    if args.exposure.is_check {
+        return args.access.acls().map(|_| ExitCode::SUCCESS);
+    }
     super::run_member(&args.log.clone(), notes, || {
         let identity = args.identity();
         let is_gone = match identity.as_ref().filter(|it| it.has_identity()) {
             Some(identity) => super::run_to_end(async { Ok(identity.prepare_start().await) })?,
             None => false,
         };
-        let seams = args.seams()?;
+        let seams = args.seams(open)?;
         let files = ReloadedFiles {
             own: args.credential.clone(),
             http: args.http_credentials.clone(),
@@ -336,14 +350,32 @@ impl Args {
         )
     }
 
-    fn seams(&self) -> anyhow::Result<Seams> {
+    fn open_ports(&self) -> anyhow::Result<OpenPorts> {
+        let mut open = OpenPorts::default();
+        if !tls_flags::is_mutual(self.tls.settings(self.master.asks_for_tls())?.as_ref()) {
+            let flags = [
+                // Without it, the agent runs the tasks of every sender that names the leader.
+                ("credential", self.credential.is_some()),
+                ("authenticate_http_readonly", self.authenticate_http_readonly),
+                ("authenticate_http_readwrite", self.authenticate_http_readwrite),
+            ];
+            open.require([self.port], flags);
+            if !self.authenticate_http_executors {
+                open.watch(self.port);
+            }
+        }
+        (open.host_names, open.passes_strangers) = (Vec::from_iter(self.hostname.clone()), true);
+        Ok(open)
+    }
+
+    fn seams(&self, open: OpenPorts) -> anyhow::Result<Seams> {
         let mut settings = self.tls.settings(self.master.asks_for_tls())?;
         if let Some(settings) = &mut settings {
             // What executors say does not leave the host, and most of them cannot speak TLS.
             let own = [Ipv4Addr::LOCALHOST, self.ip].into_iter().chain(self.advertise_ip);
             settings.plain_from = own.map(Into::into).collect();
         }
-        tls_flags::secured(patient_network::seams(), settings)
+        tls_flags::secured(patient_network::seams(self.exposure.network(open)), settings)
     }
 
     fn into_config(self) -> anyhow::Result<AgentConfig> {

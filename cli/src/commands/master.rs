@@ -3,6 +3,7 @@
 mod authentication;
 mod encryption;
 mod leader_detection;
+mod open_ports;
 mod policy;
 mod raft;
 mod relay;
@@ -34,6 +35,7 @@ use self::store::StoreFlags;
 use crate::access::{AccessFlags, with_last_lines};
 use crate::backup_flags::BackupFlags;
 use crate::duration::MesosDuration;
+use crate::exposure::ExposureFlags;
 use crate::flags::Declaration;
 use crate::hangup::Hangups;
 use crate::host_flags::{HostFlags, look_up_hostname};
@@ -138,6 +140,9 @@ pub(crate) struct Args {
 
     #[command(flatten)]
     authentication: AuthenticationFlags,
+
+    #[command(flatten)]
+    exposure: ExposureFlags,
 
     #[command(flatten)]
     access: AccessFlags,
@@ -246,6 +251,13 @@ struct FleetFlags {
 /// Runs the replica until SIGTERM or SIGINT (it hands leadership over and exits with 0) or a fatal error.
 pub(crate) fn main(args: Args, notes: &[String], warnings: Vec<String>) -> anyhow::Result<ExitCode> {
     repair::restore_process_name();
+    let log = args.work_dir.join(LOG_DIRECTORY);
+    DataDir::new(args.work_dir.clone(), &Role::Master).check_holder(args.encryption.identity(), &log)?;
+    let open = args.open_ports()?;
+    args.exposure.check("master", args.ip, &open)?;
+    if args.exposure.is_check {
+        return args.access.acls().map(|_| ExitCode::SUCCESS);
+    }
     // The runtimes end with the process. Their tasks share timers, and polling a timer of a stopped runtime panics.
     let log_runtime = ManuallyDrop::new(threads("replicated-log", LOG_THREADS)?);
     let log_threads = log_runtime.handle().clone();
@@ -257,12 +269,13 @@ pub(crate) fn main(args: Args, notes: &[String], warnings: Vec<String>) -> anyho
     let repair = Repair::default();
     let work = super::prepare_member(&args.log.clone(), notes, || {
         // Not `--work_dir` itself, which an agent may share.
-        crate::private::keep_state_in(&args.work_dir.join(LOG_DIRECTORY));
+        crate::private::keep_state_in(&log);
         let encryption = args.encryption.clone();
         let access = args.access.clone();
         let secrets_key = args.fleet.secrets_key.clone();
+        let seams = patient_network::seams(args.exposure.network(open));
         let mut config = args.into_config()?;
-        let (seams, certificates) = encryption.apply(patient_network::seams(), &mut config, secrets_key)?;
+        let (seams, certificates) = encryption.apply(seams, &mut config, secrets_key)?;
         config.warnings = warnings;
         config.certificates = Some(certificates);
         config.validate()?;
@@ -392,7 +405,7 @@ impl Args {
         config.raft_port = self.raft_port;
         config.cluster = self.cluster;
         config.initial_cluster = parse_members(&self.initial_cluster)?;
-        config.initial_state = read_initial_state(self.initial_state.as_deref(), &self.work_dir)?;
+        config.initial_state = read_initial_state(self.initial_state.as_deref(), &self.work_dir, &config.secrets_keys)?;
         config.raft_advertise = self.raft_advertise;
         config.join = self.encryption.with_known_voters(self.join);
         config.acls = self.access.acls()?;
@@ -431,7 +444,11 @@ impl Args {
 
 /// Reads the initial state. A replica that has a log nearly always belongs to a cluster that had a leader: it starts without the
 /// file, too, which somebody may have removed since.
-fn read_initial_state(file: Option<&Path>, work_dir: &Path) -> anyhow::Result<Option<Arc<InitialState>>> {
+fn read_initial_state(
+    file: Option<&Path>,
+    work_dir: &Path,
+    keys: &master_server::SecretsKeys,
+) -> anyhow::Result<Option<Arc<InitialState>>> {
     let Some(file) = file else { return Ok(None) };
     let is_used = work_dir
         .join(LOG_DIRECTORY)
@@ -445,7 +462,7 @@ fn read_initial_state(file: Option<&Path>, work_dir: &Path) -> anyhow::Result<Op
             file.display()
         );
     }
-    match InitialState::read(file) {
+    match InitialState::read(file, keys) {
         Ok(state) => Ok(Some(Arc::new(state))),
         Err(InitialStateError::Read { path, source }) if is_used => {
             tracing::warn!(path, %source, "starting without the initial state, which only a new cluster needs");

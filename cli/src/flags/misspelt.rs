@@ -1,4 +1,4 @@
-//! Variables that look like settings of a service but are none. Unlike an unknown flag, they cannot be rejected: the
+//! Variables that look like settings of a service but are none. Unlike an unknown flag, most cannot be rejected: the
 //! environment is shared with other programs.
 
 use std::collections::BTreeSet;
@@ -16,8 +16,32 @@ const OF_OTHER_PROGRAMS: &str = "AGENT_ENDPOINT ALLOCATION_ROLE BUILD_DIR CHECKP
 /// How Kubernetes describes a Service such as `mesos-master` to each pod.
 const OF_SERVICE_LINKS: [&str; 2] = ["_SERVICE_", "_PORT_"];
 
+/// Parts of the names of the variables without which a service allows more.
+const RESTRICTING: [&str; 13] = [
+    "_ACLS",
+    "_ALLOWED_NAMES",
+    "_AUTHENTICATE_",
+    "_FIREWALL_RULES",
+    "_RATE_LIMITS",
+    "_REQUIRE",
+    "_ROOT_SUBMISSIONS",
+    "_SECRETS_KEY",
+    "_SSL_ENABLED",
+    "_TLS_DIR",
+    "_TLS_ONLY",
+    "_VERIFY_",
+    "_WHITELIST",
+];
+
+/// Whether a service allows more without this variable.
+pub(crate) fn restricts(variable: &str) -> bool {
+    RESTRICTING.iter().any(|part| variable.contains(part))
+}
+
 /// A warning for each such variable. `service` is a subcommand of `root`.
-pub(super) fn variables(root: &Command, service: &Command, given: &BTreeSet<&str>) -> Vec<String> {
+///
+/// Errors: one stands in the place of a restriction.
+pub(super) fn variables(root: &Command, service: &Command, given: &BTreeSet<&str>) -> Result<Vec<String>, String> {
     let own = BTreeSet::from_iter(of_flags(service).chain(tls::Variables::names()));
     let warning = |variable: &&str| {
         let capitals = variable.to_ascii_uppercase().replace("MESORAFT_", PREFIX);
@@ -31,12 +55,18 @@ pub(super) fn variables(root: &Command, service: &Command, given: &BTreeSet<&str
         let has_prefix = variable.starts_with(PREFIX) || variable.starts_with("LIBPROCESS_SSL_");
         // Such as an agent's MESOS_CREDENTIAL, on a master that lacks MESOS_CREDENTIALS.
         let takes_its_place = edits <= 1 && !given.contains(nearest.as_str());
-        (takes_its_place || (has_prefix && !has_other_reader(root, variable))).then(|| {
-            format!(
-                "the variable {} is ignored; did you mean {nearest}?",
-                variable.escape_debug()
-            )
-        })
+        let is_stray = has_prefix && !has_other_reader(root, variable);
+        let name = variable.escape_debug();
+        if (takes_its_place || is_stray)
+            && (edits <= 2 || restricts(&capitals))
+            && restricts(nearest)
+            && !given.contains(nearest.as_str())
+        {
+            return Some(Err(format!(
+                "the variable {name} is not a setting; correct it to {nearest}, or remove it"
+            )));
+        }
+        (takes_its_place || is_stray).then(|| Ok(format!("the variable {name} is ignored; did you mean {nearest}?")))
     };
     given.iter().filter_map(warning).collect()
 }

@@ -27,10 +27,11 @@ const RESOURCE_NAMES: [(&str, &str); 5] = [
     ("gpus", "gpu"),
     ("ports", "port"),
 ];
+const RESTRICTING: [&str; 2] = ["firewall_rules", "rate_limits"];
 const WARNINGS_PER_FLAG_MAX: usize = 5;
 
-/// Warnings about the arguments of a master or an agent.
-pub(super) fn find(arguments: &[OsString]) -> Vec<String> {
+/// Warnings about the arguments of a master or an agent. Errors: a mistake would lift a restriction.
+pub(super) fn find(arguments: &[OsString]) -> Result<Vec<String>, String> {
     let mut warnings = Vec::new();
     for (name, value) in arguments
         .iter()
@@ -38,6 +39,13 @@ pub(super) fn find(arguments: &[OsString]) -> Vec<String> {
     {
         let value = value.unwrap_or_default();
         let found = in_json(name, value).unwrap_or_else(|| in_text(name, value));
+        if RESTRICTING.contains(&name) {
+            let repeated = json_text(value).and_then(|it| proto::json::repeated_key(it.as_bytes()));
+            let repeated = repeated.map(|key| format!("{key:?} occurs twice in one object"));
+            if let Some(mistake) = repeated.as_ref().or(found.first()) {
+                return Err(format!("--{name}: {mistake}; correct or remove it"));
+            }
+        }
         warnings.extend(
             found
                 .iter()
@@ -45,7 +53,7 @@ pub(super) fn find(arguments: &[OsString]) -> Vec<String> {
                 .map(|it| format!("--{name}: {it}")),
         );
     }
-    warnings
+    Ok(warnings)
 }
 
 fn in_text(name: &str, value: &str) -> Vec<String> {
@@ -95,6 +103,15 @@ fn misnamed_resource(item: &str) -> Option<String> {
     (name != *right).then(|| format!("{name:?} counts as a custom resource; the standard one is {right:?}"))
 }
 
+/// The value, or the text of the file that it names.
+fn json_text(value: &str) -> Option<String> {
+    // A pipe can be read only once.
+    match value.starts_with('/') && std::path::Path::new(value).is_file() {
+        true => user_file::read(value, user_file::Kind::FlagValue).ok(),
+        false => Some(value.to_owned()),
+    }
+}
+
 /// `None` if the value is not JSON.
 fn in_json(name: &str, value: &str) -> Option<Vec<String>> {
     let understand: fn(&Value) -> Option<Value> = match name {
@@ -119,11 +136,7 @@ fn in_json(name: &str, value: &str) -> Option<Vec<String>> {
         "docker_config" => docker_config,
         _ => return None,
     };
-    // A pipe can be read only once.
-    let given: Value = match value.starts_with('/') && std::path::Path::new(value).is_file() {
-        true => serde_json::from_str(&user_file::read(value, user_file::Kind::FlagValue).ok()?).ok()?,
-        false => serde_json::from_str(value).ok()?,
-    };
+    let given: Value = serde_json::from_str(&json_text(value)?).ok()?;
     let names = given
         .as_array()
         .into_iter()

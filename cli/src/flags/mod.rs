@@ -26,6 +26,7 @@ use clap::{Command, CommandFactory, FromArgMatches};
 use self::daemon::Settings;
 pub(crate) use self::declaration::Declaration;
 pub(crate) use self::mesos::Daemon;
+pub(crate) use self::misspelt::restricts;
 pub(crate) use self::reported::{Translator, Treatment};
 
 /// Flags whose parsers read a file.
@@ -76,9 +77,9 @@ pub(crate) fn read<C: CommandFactory + FromArgMatches>(
     if let Some(service) = service {
         // First, because `status` shows one warning of each agent.
         let given = environment.keys().map(String::as_str).collect();
-        settings
-            .warnings
-            .splice(0..0, misspelt::variables(&command, service, &given));
+        let misspelt = misspelt::variables(&command, service, &given);
+        let misspelt = misspelt.map_err(|it| Unread::Refused(it).of_command(service.get_name()))?;
+        settings.warnings.splice(0..0, misspelt);
     }
     let mut command = C::command();
     if let Some(daemon) = settings.daemon {
@@ -130,7 +131,9 @@ fn understand(
     let mut settings = daemon::understand(daemon, command, behind, environment)
         .map_err(|unread| unread.of_command(daemon.subcommand()))?;
     formerly_ignored::tolerate(daemon, command, &mut settings);
-    settings.warnings.extend(mistakes::find(&settings.arguments));
+    let mistakes =
+        mistakes::find(&settings.arguments).map_err(|it| Unread::Refused(it).of_command(daemon.subcommand()));
+    settings.warnings.extend(mistakes?);
     words.append(&mut settings.arguments);
     Ok(Settings {
         arguments: words,

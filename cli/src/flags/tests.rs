@@ -372,7 +372,6 @@ fn a_probable_mistake_gets_a_warning_with_its_cause_and_its_correction_gets_none
     let container = r#"{"type":"MESOS","@":[{"container_path":"/tmp","host_path":"tmp","mode":"RW"}]}"#;
     let docker = r#"{"type":"DOCKER","docker":{"image":"a","network":"@"}}"#;
     let resources = r#"[{"name":"cpus","type":"SCALAR","scalar":{"value":1},"@":"web"}]"#;
-    let limits = r#"{"limits":[{"principal":"a","@":5}]}"#;
     let auths = r#"{"auths":{"r":{"username":"u","@":"hush"}},"psFormat":"x"}"#;
     for (daemon, flag, value, wrong, right, cause) in [
         (
@@ -419,7 +418,6 @@ fn a_probable_mistake_gets_a_warning_with_its_cause_and_its_correction_gets_none
         ),
         ("agent", "attributes", "rack:a@zk:h:1,i:2", ",", ";", "one attribute"),
         ("agent", "containerizers", "@,mesos", "dokcer", "docker", "dokcer"),
-        ("master", "rate_limits", limits, "QPS", "qps", "limits[0].QPS"),
         ("master", "roles", "web@batch", ";", ",", "one item"),
         ("master", "weights", "web=3@batch=1", "|", ";", "one role"),
         ("master", "weights", "web=3,@=1", "web", "batch", "twice"),
@@ -502,11 +500,17 @@ fn a_misspelt_variable_is_reported_with_the_nearest_name_and_those_of_other_prog
     ] {
         let words = Vec::from_iter(line.split(' ').map(OsString::from));
         let service = super::service(&root, &words).unwrap();
+        let found = super::misspelt::variables(&root, service, &given.split(' ').collect());
+        if super::restricts(nearest) {
+            assert!(
+                found
+                    .unwrap_err()
+                    .contains(&format!("{given} is not a setting; correct it to {nearest}"))
+            );
+            continue;
+        }
         let expected =
             (!nearest.is_empty()).then(|| format!("the variable {given} is ignored; did you mean {nearest}?"));
-        assert_eq!(
-            super::misspelt::variables(&root, service, &given.split(' ').collect()),
-            Vec::from_iter(expected)
-        );
+        assert_eq!(found, Ok(Vec::from_iter(expected)));
     }
 }

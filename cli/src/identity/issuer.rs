@@ -199,6 +199,8 @@ pub(crate) struct Issuer {
     pub(crate) store: Option<Arc<TlsNetwork>>,
     pub(crate) secrets_key: Option<PathBuf>,
     pub(crate) credentials: Option<PathBuf>,
+    pub(crate) whitelist: Option<PathBuf>,
+    pub(crate) former_ca_file: Option<PathBuf>,
 }
 
 impl Issuer {
@@ -236,6 +238,11 @@ impl enrollment::Issuer for Issuer {
         issue(authority, secrets, identity, requests).map_err(message)
     }
 
+    fn root_for_browsers(&self, authority: &Authority, secrets: &Secrets, hosts: &[String]) -> Result<String, String> {
+        let root = signer(authority, secrets, Port::Api).map_err(message)?;
+        root.limited_to(hosts).map_err(message)
+    }
+
     fn rotate(&self, authority: &mut Authority, secrets: &mut Secrets) -> Result<(), String> {
         rotate(authority, secrets).map_err(message)
     }
@@ -265,6 +272,8 @@ impl enrollment::Issuer for Issuer {
         for (flag, path, kind) in [
             ("secrets_key", &self.secrets_key, Kind::SecretsKey),
             ("credentials", &self.credentials, Kind::Credentials),
+            ("whitelist", &self.whitelist, Kind::FlagValue),
+            ("former_ca_file", &self.former_ca_file, Kind::Certificate),
         ] {
             if let Some(path) = path {
                 let text = user_file::read(path.to_string_lossy().trim_start_matches("file://"), kind);

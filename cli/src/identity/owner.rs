@@ -1,12 +1,14 @@
 //! A file beside the data of a master or an agent that says whose it is. It outlasts a reinstallation of the system.
 
 use std::collections::BTreeMap;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
 use enrollment::{Bundle, Role};
 use serde::{Deserialize, Serialize};
 
+use super::IdentityDir;
+use crate::exposure::Refusal;
 use crate::private;
 
 #[derive(Clone, Default, Serialize, Deserialize)]
@@ -44,12 +46,33 @@ impl DataDir {
         self
     }
 
+    /// Whether the data has ever belonged to an installed service.
+    pub(crate) fn exists(&self) -> bool {
+        self.file.exists()
+    }
+
     pub(crate) fn owner(&self) -> Result<Option<Owner>> {
         let parse = |text: String| {
             let damage = || format!("{} is damaged; delete that file, and repeat this", self.file.display());
             serde_json::from_str(&text).ok().with_context(damage)
         };
         private::read(&self.file)?.map(parse).transpose()
+    }
+
+    /// Errors: `data` is that of a secured cluster, and the service has lost the settings that protect it. `--insecure`
+    /// does not override this, because an operator could add it on the advice of another error.
+    pub(crate) fn check_holder(&self, identity: Option<IdentityDir>, data: &Path) -> Result<()> {
+        let has_data = data.read_dir().is_ok_and(|mut entries| entries.next().is_some());
+        if identity.is_some_and(|it| it.has_identity()) || !has_data || self.owner()?.is_none_or(|it| it.has_left) {
+            return Ok(());
+        }
+        Err(Refusal(format!(
+            "{} belongs to a secured cluster, as {} records, but --tls_dir holds no identity from `mesoraft join`. Run \
+             `mesoraft join` on this machine, which restores the service's settings",
+            data.display(),
+            self.file.display()
+        ))
+        .into())
     }
 
     pub(crate) fn assign(&self, bundle: &Bundle) -> Result<()> {

@@ -94,7 +94,10 @@ fn a_service_warns_only_about_lines_that_have_not_reached_it() {
     std::fs::write(etc.path().join("agent"), "export A=1\nexport B=2\nC=3 # c\nD=4\n").unwrap();
     let identity = etc.path().join("identity/agent").display().to_string();
     let variables = [("MESOS_TLS_DIR", &*identity), ("A", "1"), ("C", "3 # c")];
-    let found = warnings(&variables.map(|(name, value)| (name.into(), value.into())).into());
+    let environment = variables.map(|(name, value)| (name.into(), value.into())).into();
+    let found = warnings(&environment).unwrap();
     assert_eq!(found.len(), 2, "{found:?}");
     assert!(found[0].contains("/agent: line 2 is ignored") && found[1].contains("line 3 has a comment"));
+    std::fs::write(etc.path().join("agent"), "export MESOS_FIREWALL_RULES={}\n").unwrap();
+    assert!(warnings(&environment).unwrap_err().contains("line 1 is ignored"));
 }

@@ -158,6 +158,12 @@ fn copy_chunks(mut input: impl Read, key: &Key, mut output: impl Write) -> Resul
     Ok(())
 }
 
+/// Reads only the beginning.
+pub(crate) fn record_of(mut input: impl Read, keys: &BackupKeys) -> Result<Record> {
+    let (record, salt) = read_header(&mut input)?;
+    keys.open(&record, &salt)
+}
+
 /// Checks the whole file. Returns the record, and the key for [`extract`].
 pub(crate) fn verify(mut input: impl Read, keys: &BackupKeys) -> Result<(Record, Key)> {
     let (record, salt) = read_header(&mut input)?;

@@ -1,4 +1,7 @@
-//! The active manager's backups of all clusters, in `DIRECTORY/UID/NAME-TIME.backup`.
+//! The active manager's backups of all clusters, in `DIRECTORY/UID/NAME-nNUMBER-TIME.backup`.
+//!
+//! The number orders them whatever the clock has done. When a cluster takes access away, an extra backup is written at once. It
+//! displaces no scheduled one, and the next backup replaces it.
 
 use std::collections::BTreeMap;
 use std::fs::{self, DirBuilder, File};
@@ -20,6 +23,7 @@ use crate::{Service, backup};
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 const RETRY_SECONDS: u64 = 60;
+const EXTRA: &str = "-extra";
 const EXTENSION: &str = "backup";
 /// Of a file that is not complete or not verified yet.
 const PARTIAL: &str = "partial";
@@ -49,17 +53,17 @@ impl BackupSchedule {
     }
 }
 
-/// By the cluster's uid: its backups, and the time of the next attempt.
+/// By the cluster's uid: its backups, the time of the next attempt, and its [`Record::access`] at the last one.
 #[derive(Default)]
-pub(crate) struct BackupStates(Mutex<BTreeMap<String, (Backups, u64)>>);
+pub(crate) struct BackupStates(Mutex<BTreeMap<String, (Backups, u64, String)>>);
 
 impl BackupStates {
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<String, (Backups, u64)>> {
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<String, (Backups, u64, String)>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     pub(crate) fn of(&self, uid: &str) -> Option<Backups> {
-        self.lock().get(uid).map(|(backups, _)| backups.clone())
+        self.lock().get(uid).map(|(backups, ..)| backups.clone())
     }
 }
 
@@ -73,7 +77,23 @@ fn describe_failure(directory: &Path, error: &anyhow::Error) -> String {
     format!("{}: {error:#}{advice}", directory.display())
 }
 
-/// The files with this extension and their times, the oldest first.
+/// The number in the name of a backup; 0 up to release 0.7.0.
+fn number_of(path: &Path) -> u64 {
+    let name = path.file_stem().unwrap_or_default().to_string_lossy();
+    let word = name
+        .trim_end_matches(EXTRA)
+        .rsplit('-')
+        .nth(1)
+        .filter(|it| it.len() == 13);
+    word.and_then(|it| it.strip_prefix('n')?.parse().ok()).unwrap_or(0)
+}
+
+fn is_extra(path: &Path) -> bool {
+    path.with_extension("").to_string_lossy().ends_with(EXTRA)
+}
+
+/// The files with this extension and their times, the oldest first. The times that a clock that was ahead has written are
+/// corrected, so that `ls -t` agrees.
 fn list(directory: &Path, extension: &str) -> Result<Vec<(u64, PathBuf)>> {
     let mut files = Vec::new();
     for entry in fs::read_dir(directory)? {
@@ -83,7 +103,21 @@ fn list(directory: &Path, extension: &str) -> Result<Vec<(u64, PathBuf)>> {
             files.push((modified.as_secs(), path));
         }
     }
-    files.sort();
+    files.sort_by_key(|(modified, path)| (number_of(path), *modified, path.clone()));
+    let mut limit = crate::now();
+    for (modified, path) in files.iter_mut().rev() {
+        if *modified > limit {
+            *modified = limit.saturating_sub(1);
+            let time = std::time::UNIX_EPOCH + Duration::from_secs(*modified);
+            if let Err(error) = File::open(&path).and_then(|it| it.set_modified(time)) {
+                tracing::warn!(%error, path = %path.display(), "cannot correct the time of a backup");
+                // It would seem recent for ever.
+                *modified = 0;
+                continue;
+            }
+        }
+        limit = *modified;
+    }
     Ok(files)
 }
 
@@ -122,45 +156,59 @@ impl Service {
             for record in &records {
                 let mut first = Backups::default();
                 (first.interval_seconds, first.scheduled_since) = (interval, crate::now());
-                let (mut backups, due_at) = states.lock().entry(record.uid.clone()).or_insert((first, 0)).clone();
+                let first = (first, 0, String::new());
+                let (mut backups, due_at, access) = states.lock().entry(record.uid.clone()).or_insert(first).clone();
                 let has_data = record.state.seed.is_some() && record.state.operation != Some(Operation::Delete);
-                if !has_data || record.verification.is_some() || crate::now() < due_at {
+                // The clock may have been set back since.
+                let is_early = (due_at.saturating_sub(interval)..due_at).contains(&crate::now());
+                if !has_data || record.verification.is_some() || (is_early && access == record.access()) {
                     continue;
                 }
                 let directory = schedule.directory.join(&record.uid);
                 let saved = self.back_up_if_due(schedule, record, &directory, &mut backups).await;
-                backups.error = saved.err().map(|error| describe_failure(&directory, &error));
-                let due_at = match &backups.error {
-                    None => backups.newest.unwrap_or_default() + interval,
-                    Some(error) => {
-                        tracing::error!(cluster = record.spec.name, error, "cannot write a backup");
-                        crate::now() + RETRY_SECONDS.min(interval)
-                    }
-                };
-                states.lock().insert(record.uid.clone(), (backups, due_at));
+                backups.error = saved.as_ref().err().map(|error| describe_failure(&directory, error));
+                let due_at = saved.unwrap_or_else(|_| {
+                    tracing::error!(
+                        cluster = record.spec.name,
+                        error = backups.error,
+                        "cannot write a backup"
+                    );
+                    crate::now() + RETRY_SECONDS.min(interval)
+                });
+                states
+                    .lock()
+                    .insert(record.uid.clone(), (backups, due_at, record.access()));
             }
             sleep(POLL_INTERVAL).await;
         }
     }
 
-    /// The schedule follows the files, so that restarts and failovers neither delay nor add any.
+    /// Returns when the next one is due. The schedule follows the files, so that restarts and failovers neither delay nor add any.
     async fn back_up_if_due(
         &self,
         schedule: &BackupSchedule,
         record: &Record,
         directory: &Path,
         backups: &mut Backups,
-    ) -> Result<()> {
+    ) -> Result<u64> {
         DirBuilder::new().recursive(true).mode(0o700).create(directory)?;
         let (mut earlier, now) = (list(directory, EXTENSION)?, crate::now());
-        backups.newest = earlier.iter().map(|(at, _)| *at).rfind(|at| *at <= now);
-        if backups.newest.is_some_and(|at| now < at + schedule.interval.as_secs()) {
-            return Ok(());
+        backups.newest = earlier.last().map(|(at, _)| *at);
+        let scheduled = earlier.iter().rfind(|(_, path)| !is_extra(path));
+        let due_at = scheduled
+            .map(|(at, _)| at + schedule.interval.as_secs())
+            .filter(|at| now < *at);
+        let keys = self.backup_keys().await?;
+        if let Some((due_at, (_, newest))) = due_at.zip(earlier.last())
+            // One that cannot be opened has no use either.
+            && let Ok(file) = File::open(newest)
+            && backup::record_of(file, &keys).is_ok_and(|it| it.access() == record.access())
+        {
+            return Ok(due_at);
         }
         for (_, abandoned) in list(directory, PARTIAL)? {
             fs::remove_file(abandoned)?;
         }
-        let keys = self.backup_keys().await?;
         let file = loop {
             let file = tempfile::Builder::new()
                 .suffix(&format!(".{PARTIAL}"))
@@ -177,7 +225,10 @@ impl Service {
             }
         };
         let time = Timestamp::now().strftime("%Y%m%dT%H%M%SZ");
-        let path = directory.join(format!("{}-{time}.{EXTENSION}", record.spec.name));
+        // It follows the clock where it can, so that it also orders the backups of managers with directories of their own.
+        let number = now.max(earlier.last().map_or(0, |(_, path)| number_of(path) + 1));
+        let (name, extra) = (&record.spec.name, due_at.map_or("", |_| EXTRA));
+        let path = directory.join(format!("{name}-n{number:012}-{time}{extra}.{EXTENSION}"));
         let parent = File::open(directory)?;
         let keep = move || {
             file.as_file().sync_all()?;
@@ -187,17 +238,39 @@ impl Service {
         };
         spawn_blocking(keep).await??;
         backups.newest = Some(crate::now());
-        let surplus = (earlier.len() + 1).saturating_sub(schedule.kept);
-        let mut oldest = earlier.into_iter().take(surplus);
-        oldest
-            .try_for_each(|(_, path)| fs::remove_file(path))
-            .context("cannot remove an old backup")
+        let (extra, scheduled): (Vec<_>, Vec<_>) = earlier.into_iter().partition(|(_, path)| is_extra(path));
+        let surplus = (scheduled.len() + usize::from(due_at.is_none())).saturating_sub(schedule.kept);
+        for (_, path) in scheduled.iter().take(surplus).chain(&extra) {
+            fs::remove_file(path).context("cannot remove an old backup")?;
+        }
+        Ok(due_at.unwrap_or(crate::now() + schedule.interval.as_secs()))
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_highest_number_is_the_newest_backup_although_the_clock_was_ahead() -> Result<()> {
+        let (directory, now) = (tempfile::tempdir()?, crate::now());
+        let names = [
+            ("a-n7-20990101T000000Z.backup", now + 9000),
+            ("a-n7-n000000000009-20990101T010000Z.backup", now + 9999),
+            ("a-n7-n000000000010-20270101T000000Z-extra.backup", now - 50),
+        ];
+        for (name, time) in names {
+            File::create(directory.path().join(name))?
+                .set_modified(std::time::UNIX_EPOCH + Duration::from_secs(time))?;
+        }
+        list(directory.path(), EXTENSION)?;
+        let expected = [52, 51, 50]
+            .into_iter()
+            .zip(names)
+            .map(|(age, it)| (now - age, directory.path().join(it.0)));
+        assert_eq!(list(directory.path(), EXTENSION)?, Vec::from_iter(expected));
+        Ok(())
+    }
 
     #[test]
     fn a_full_disk_costs_the_oldest_backup_only_if_that_helps_and_the_newest_is_valid() -> Result<()> {

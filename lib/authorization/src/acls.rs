@@ -55,27 +55,15 @@ impl Rule {
     }
 }
 
-/// The rules of one master or agent. Displayed as JSON without what was ignored; equal rules give equal text.
-#[derive(Clone, Debug, Eq)]
+/// The rules of one master or agent. Displayed as JSON; equal rules give equal text.
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Acls {
     pub(crate) permissive: bool,
     /// One list for each of [`Action::ALL`].
     pub(crate) rules: Vec<Vec<Rule>>,
-    pub(crate) warning: Option<String>,
-}
-
-impl PartialEq for Acls {
-    fn eq(&self, other: &Self) -> bool {
-        (self.permissive, &self.rules) == (other.permissive, &other.rules)
-    }
 }
 
 impl Acls {
-    /// The first warning of [`Acls::parse`], with the name of the flag.
-    pub fn warning(&self) -> Option<String> {
-        self.warning.as_ref().map(|warning| format!("--acls: {warning}"))
-    }
-
     fn rules_for(&self, principal: Option<&str>, action: Action) -> impl Iterator<Item = &Rule> {
         let rules = self.rules[action as usize].iter();
         rules.filter(move |rule| rule.principals.matches(principal))
@@ -132,7 +120,6 @@ impl Acls {
         Acls {
             permissive: false,
             rules: Action::ALL.iter().map(rules_of).collect(),
-            warning: None,
         }
     }
 

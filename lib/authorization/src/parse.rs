@@ -1,5 +1,4 @@
-//! The JSON of `--acls`. What Mesos accepts is accepted, so that existing files keep working; what it ignores in silence
-//! gives a warning here, because a misspelt rule forbids nothing.
+//! The JSON of `--acls`. What Mesos ignores in silence is an error here, because a misspelt rule forbids nothing.
 
 use std::collections::BTreeSet;
 
@@ -10,6 +9,9 @@ use crate::{Acls, Action};
 
 /// Longest text, in bytes: about 10,000 rules. Rules are tried one by one.
 pub const ACLS_BYTES_MAX: usize = 1 << 20;
+
+/// Keys under which people put remarks.
+const COMMENTS: [&str; 3] = ["comment", "_comment", "//"];
 
 /// What `get_endpoints` may name: the paths of Mesos, the snapshot, the ZooKeeper store and the Kubernetes manager.
 const PATHS: [&str; 18] = [
@@ -59,101 +61,87 @@ pub enum ParseError {
     /// `get_endpoints` names a path that it does not guard.
     #[error("Path: '{0}' is not an authorizable path")]
     UnknownPath(String),
+    /// A part of the text would have no effect.
+    #[error("{0}; correct or remove it")]
+    Idle(String),
 }
 
 impl Acls {
-    /// Reads rules; also returns a sentence for each part of the text that has no effect.
-    pub fn parse(text: &[u8]) -> Result<(Acls, Vec<String>), ParseError> {
+    /// Reads rules.
+    pub fn parse(text: &[u8]) -> Result<Acls, ParseError> {
         if text.len() > ACLS_BYTES_MAX {
             return Err(ParseError::TooLarge);
         }
-        let mut entries = object(serde_json::from_slice(text)?, "the top level")?;
-        let permissive = match entries.remove("permissive") {
-            None => true,
-            Some(value) => (value.as_bool())
-                .or_else(|| value.as_str()?.parse().ok())
-                .ok_or_else(|| wrong_kind("permissive", "true or false"))?,
-        };
-        let mut parser = Parser::default();
-        let mut rules = Vec::new();
+        let value: Value = serde_json::from_slice(text)?;
+        if let Some(key) = proto::json::repeated_key(text) {
+            return Err(ParseError::Idle(format!("{key:?} occurs twice in one object")));
+        }
+        // A template's missing variable becomes `null`.
+        let permissive = value
+            .get("permissive")
+            .map_or(Some(true), |it| it.as_bool().or_else(|| it.as_str()?.parse().ok()));
+        let permissive = permissive.ok_or_else(|| wrong_kind("permissive", "true or false"))?;
+        let (mut entries, mut rules) = (object(value, "the top level")?, Vec::new());
+        entries.remove("permissive");
         for &action in Action::ALL {
             let listed = list(entries.remove(action.entry())).into_iter().enumerate();
-            let parsed = listed.map(|(index, rule)| parser.rule(action, rule, &format!("{}[{index}]", action.entry())));
+            let parsed = listed.map(|(index, value)| rule(action, value, &format!("{}[{index}]", action.entry())));
             rules.push(parsed.collect::<Result<_, _>>()?);
         }
-        parser.warnings.extend(entries.keys().map(|key| unknown_entry(key)));
-        let warning = parser.warnings.first().cloned();
-        Ok((
-            Acls {
-                permissive,
-                rules,
-                warning,
-            },
-            parser.warnings,
-        ))
+        match entries.keys().next() {
+            Some(key) => Err(ParseError::Idle(unknown_entry(key))),
+            None => Ok(Acls { permissive, rules }),
+        }
     }
 }
 
-#[derive(Default)]
-struct Parser {
-    warnings: Vec<String>,
+fn rule(action: Action, value: Value, place: &str) -> Result<Rule, ParseError> {
+    let mut fields = object(value, place)?;
+    let mut side = |field: &str| entity(fields.remove(field), format!("{place}.{field}"));
+    let (principals, objects) = (side("principals")?, side(action.object_field())?);
+    reject_rest(&fields, place)?;
+    if let Entity::Values(values) = &objects {
+        if let Some(name) = action.rule_without_values() {
+            return Err(ParseError::ValuesNotAllowed(name));
+        }
+        if action == Action::GetEndpoints
+            && let Some(path) = values.iter().find(|path| !PATHS.contains(&path.as_str()))
+        {
+            return Err(ParseError::UnknownPath(path.clone()));
+        }
+        if action == Action::MarkAgentsGone && !values.is_empty() {
+            return Err(wrong_kind(&format!("{place}.agents"), "of the type ANY or NONE"));
+        }
+    }
+    Ok(Rule { principals, objects })
 }
 
-impl Parser {
-    fn rule(&mut self, action: Action, value: Value, place: &str) -> Result<Rule, ParseError> {
-        let mut fields = object(value, place)?;
-        let mut side = |field: &str| self.entity(fields.remove(field), format!("{place}.{field}"));
-        let (principals, objects) = (side("principals")?, side(action.object_field())?);
-        self.ignore(&fields, place);
-        if let Entity::Values(values) = &objects {
-            if let Some(name) = action.rule_without_values() {
-                return Err(ParseError::ValuesNotAllowed(name));
-            }
-            if action == Action::GetEndpoints
-                && let Some(path) = values.iter().find(|path| !PATHS.contains(&path.as_str()))
-            {
-                return Err(ParseError::UnknownPath(path.clone()));
-            }
-            if action == Action::MarkAgentsGone {
-                self.warnings
-                    .push(format!("{place} never matches: its agents must be ANY or NONE"));
-            }
-        }
-        Ok(Rule { principals, objects })
+fn entity(value: Option<Value>, place: String) -> Result<Entity, ParseError> {
+    let Some(value) = value else {
+        return Err(ParseError::Missing(place));
+    };
+    let mut fields = object(value, &place)?;
+    let values = list(fields.remove("values")).into_iter();
+    let values: Option<BTreeSet<String>> = values.map(|value| value.as_str().map(str::to_owned)).collect();
+    let values = values.ok_or_else(|| wrong_kind(&format!("{place}.values"), "a list of strings"))?;
+    let kind = fields.remove("type").unwrap_or_else(|| "SOME".into());
+    reject_rest(&fields, &place)?;
+    match kind.as_str() {
+        Some("SOME") => Ok(Entity::Values(values)),
+        Some("ANY" | "NONE") if !values.is_empty() => Err(ParseError::Idle(format!(
+            "{place}.values has no effect with the type {kind}"
+        ))),
+        Some("ANY") => Ok(Entity::Any),
+        Some("NONE") => Ok(Entity::None),
+        _ => Err(wrong_kind(&format!("{place}.type"), "ANY or NONE")),
     }
+}
 
-    fn entity(&mut self, value: Option<Value>, place: String) -> Result<Entity, ParseError> {
-        let Some(value) = value else {
-            return Err(ParseError::Missing(place));
-        };
-        let mut fields = object(value, &place)?;
-        let values = list(fields.remove("values")).into_iter();
-        let values: Option<BTreeSet<String>> = values.map(|value| value.as_str().map(str::to_owned)).collect();
-        let values = values.ok_or_else(|| wrong_kind(&format!("{place}.values"), "a list of strings"))?;
-        let kind = fields.remove("type").unwrap_or_else(|| "SOME".into());
-        self.ignore(&fields, &place);
-        if (kind == "ANY" || kind == "NONE") && !values.is_empty() {
-            self.warnings
-                .push(format!("{place}.values is ignored with the type {kind}"));
-        }
-        match kind.as_str() {
-            Some("ANY") => return Ok(Entity::Any),
-            Some("NONE") => return Ok(Entity::None),
-            Some("SOME") => {}
-            Some(_) => self
-                .warnings
-                .push(format!("{place}.type is ignored: {kind} is neither ANY nor NONE")),
-            None => return Err(wrong_kind(&format!("{place}.type"), "ANY or NONE")),
-        }
-        Ok(Entity::Values(values))
-    }
-
-    fn ignore(&mut self, fields: &Map<String, Value>, place: &str) {
-        let unknown = fields
-            .keys()
-            .map(|key| format!("unknown field {key:?} of {place} is ignored"));
-        self.warnings.extend(unknown);
-    }
+fn reject_rest(fields: &Map<String, Value>, place: &str) -> Result<(), ParseError> {
+    let unknown = fields.keys().next();
+    unknown.map_or(Ok(()), |key| {
+        Err(ParseError::Idle(format!("unknown field {key:?} of {place}")))
+    })
 }
 
 fn unknown_entry(key: &str) -> String {
@@ -162,9 +150,9 @@ fn unknown_entry(key: &str) -> String {
         "set_quotas" | "remove_quotas" => Action::UpdateQuotas,
         "resize_volume" => Action::ResizeVolumes,
         "shutdown_frameworks" => Action::TeardownFrameworks,
-        _ => return format!("unknown entry {key:?} is ignored"),
+        _ => return format!("unknown entry {key:?}"),
     };
-    format!("unknown entry {key:?} is ignored; use {:?}", meant.entry())
+    format!("unknown entry {key:?}, which is now {:?}", meant.entry())
 }
 
 /// The fields that are set: `null` stands for an absent one.
@@ -172,7 +160,7 @@ fn object(value: Value, place: &str) -> Result<Map<String, Value>, ParseError> {
     let Value::Object(mut fields) = value else {
         return Err(wrong_kind(place, "a JSON object"));
     };
-    fields.retain(|_, value| !value.is_null());
+    fields.retain(|key, value| !value.is_null() && !COMMENTS.contains(&key.as_str()));
     Ok(fields)
 }
 

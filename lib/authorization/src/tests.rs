@@ -6,12 +6,12 @@ use serde_json::{Value, json};
 
 use super::*;
 
-fn parse(acls: &Value) -> (Acls, Vec<String>) {
+fn parse(acls: &Value) -> Acls {
     Acls::parse(acls.to_string().as_bytes()).unwrap()
 }
 
 fn rights(acls: &Value, principal: Option<&str>) -> Rights {
-    Rights::new(Some(&Arc::new(parse(acls).0)), principal)
+    Rights::new(Some(&Arc::new(parse(acls))), principal)
 }
 
 fn side(text: &str) -> Value {
@@ -152,11 +152,10 @@ fn a_launch_is_judged_by_every_user_it_runs_as() {
 
 #[test]
 fn loose_spellings_give_the_same_rules_and_checksum() {
-    let loose = json!({"permissive": "false", "view_flags": null,
+    let loose = json!({"permissive": "false", "view_flags": null, "//": "a remark",
         "run_tasks": {"principals": {"type": "SOME", "values": "fw"}, "users": {"values": ["b", "a"]}}});
-    let (acls, warnings) = parse(&loose);
-    assert_eq!(acls, parse(&file(false, Action::RunTasks, &[("fw", "a,b")])).0);
-    assert!(warnings.is_empty(), "{warnings:?}");
+    let acls = parse(&loose);
+    assert_eq!(acls, parse(&file(false, Action::RunTasks, &[("fw", "a,b")])));
     let text = r#"{"permissive":false,"run_tasks":[{"principals":{"values":["fw"]},"users":{"values":["a","b"]}}]}"#;
     assert_eq!(
         (acls.to_string().as_str(), acls.checksum().as_str()),
@@ -165,25 +164,38 @@ fn loose_spellings_give_the_same_rules_and_checksum() {
 }
 
 #[test]
-fn what_has_no_effect_is_named() {
-    let acls = json!({"permissive": false, "set_quotas": [],
-        "run_tasks": [{"principals": {"type": "any"}, "users": {"type": "ANY", "values": ["a"]}, "roles": {}}]});
-    assert_eq!(
-        parse(&acls).1,
-        [
-            r#"run_tasks[0].principals.type is ignored: "any" is neither ANY nor NONE"#,
-            r#"run_tasks[0].users.values is ignored with the type "ANY""#,
-            r#"unknown field "roles" of run_tasks[0] is ignored"#,
-            r#"unknown entry "set_quotas" is ignored; use "update_quotas""#,
-        ]
-    );
-    assert!(!rights(&acls, Some("fw")).allows(Action::RunTasks, Some("a")));
+fn what_would_have_no_effect_rejects_the_file() {
+    let rule = |users: &str| format!(r#"{{"run_tasks": [{{"principals": {{"type": "ANY"}}, "users": {users}}}]}}"#);
+    for (text, expected) in [
+        (
+            rule(r#"{"type": "none"}"#),
+            "run_tasks[0].users.type must be ANY or NONE",
+        ),
+        (
+            rule(r#"{"type": "ANY", "values": ["a"]}"#),
+            "users.values has no effect",
+        ),
+        (
+            rule(r#"{"value": ["root"]}"#),
+            r#"unknown field "value" of run_tasks[0].users"#,
+        ),
+        (
+            rule(r#"{"type": "NONE"}, "roles": {}"#),
+            r#"unknown field "roles" of run_tasks[0]"#,
+        ),
+        (rule(r#"{"type": "NONE", "type": "ANY"}"#), r#""type" occurs twice"#),
+        (r#"{"set_quotas": []}"#.to_owned(), r#"which is now "update_quotas""#),
+        (r#"{"permisive": false}"#.to_owned(), r#"unknown entry "permisive""#),
+        (r#"{"permissive": null}"#.to_owned(), "permissive must be true or false"),
+    ] {
+        let error = Acls::parse(text.as_bytes()).unwrap_err().to_string();
+        assert!(error.contains(expected), "{error}");
+    }
 }
 
 #[test]
 fn the_packaged_rules_allow_ops_everything_that_an_operator_does() {
-    let (acls, warnings) = Acls::parse(include_bytes!("../../../tools/packaging/etc/acls.json")).unwrap();
-    assert!(warnings.is_empty(), "{warnings:?}");
+    let acls = Acls::parse(include_bytes!("../../../tools/packaging/etc/acls.json")).unwrap();
     let acls = Arc::new(acls);
     for action in Action::ALL.iter().copied() {
         let allows = |principal| Rights::new(Some(&acls), Some(principal)).allows(action, None);

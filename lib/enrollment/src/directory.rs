@@ -5,6 +5,7 @@ use std::net::Ipv4Addr;
 use std::sync::Arc;
 
 use imbl::{OrdMap, OrdSet};
+use sha2::{Digest, Sha256};
 
 use crate::{Authority, Cause, Denial, Identity, Migration, Placement, Record, Role, Token};
 
@@ -26,6 +27,7 @@ pub struct Directory {
     by_principal: OrdSet<(String, String)>,
     by_address: OrdSet<(Ipv4Addr, String)>,
     revocations: u128,
+    access_digest: u64,
 }
 
 impl Directory {
@@ -117,6 +119,11 @@ impl Directory {
         self.revocations
     }
 
+    /// Changes whenever access is taken away, but not when a machine joins or is refreshed.
+    pub fn access_digest(&self) -> u64 {
+        self.access_digest
+    }
+
     /// Higher than that of any master that has ever joined.
     pub fn next_node_id(&self) -> u64 {
         self.identities()
@@ -169,6 +176,7 @@ impl Directory {
     /// Returns the record that it replaces.
     pub fn insert(&mut self, record: Record) -> Option<Record> {
         let former = self.remove(&record);
+        self.access_digest ^= access_bits(&record);
         match record {
             Record::Authority(authority) => self.authority = Some(authority),
             Record::Migration(migration) => self.migration = Some(migration),
@@ -193,6 +201,12 @@ impl Directory {
 
     /// Removes and returns the record with the same key.
     pub fn remove(&mut self, record: &Record) -> Option<Record> {
+        let former = self.take(record)?;
+        self.access_digest ^= access_bits(&former);
+        Some(former)
+    }
+
+    fn take(&mut self, record: &Record) -> Option<Record> {
         match record {
             Record::Authority(_) => self.authority.take().map(Record::Authority),
             Record::Migration(_) => self.migration.take().map(Record::Migration),
@@ -215,6 +229,26 @@ impl Directory {
             }
         }
     }
+}
+
+fn access_bits(record: &Record) -> u64 {
+    let fact = match record {
+        Record::Authority(it) => format!("authority {} {}", it.generation, it.is_rotating),
+        Record::Identity(it) if !it.is_live() => format!("ended {} {:?}", it.id, it.ended),
+        Record::Identity(it) if matches!(it.role, Role::Framework { .. } | Role::Nodes { .. }) => {
+            format!("role {} {:?}", it.id, it.role)
+        }
+        Record::Token(it) if it.is_revoked => format!("token {}", it.digest),
+        Record::Placement(it) if it.moves > 0 => format!("moved {}", it.unit()),
+        Record::Exemption(principal) => format!("exemption {principal}"),
+        Record::Handover(framework_id, principal) => format!("handover {framework_id} {principal}"),
+        Record::Migration(it) if it.is_finished => "migration".to_owned(),
+        _ => return 0,
+    };
+    Sha256::digest(fact)
+        .iter()
+        .take(8)
+        .fold(0, |bits, byte| bits << 8 | u64::from(*byte))
 }
 
 fn move_bits(placement: &Placement) -> u128 {

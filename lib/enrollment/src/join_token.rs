@@ -25,6 +25,9 @@ pub struct JoinToken {
 }
 
 impl JoinToken {
+    /// Begins every token.
+    pub const PREFIX: &str = PREFIX;
+
     /// `trust` must come from a verified connection.
     pub fn new(role: Role, trust: &Trust, secret: [u8; 16]) -> JoinToken {
         let fingerprint = Sha256::digest(trust.roots.first().map_or("", String::as_str)).into();

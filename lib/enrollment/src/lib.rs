@@ -26,7 +26,7 @@ pub use denial::Denial;
 pub use directory::Directory;
 pub use frameworks::{EXECUTOR_TOKENS_LABEL, FrameworkUpdate};
 pub use join_token::JoinToken;
-pub use migration::{Migration, MigrationProgress};
+pub use migration::{Migration, MigrationProgress, is_restriction};
 pub use protocol::{Admission, Bundle, Call, Certificates, Issuer, Join, Overview, Pems, Review, Trust};
 pub use records::{Authority, Cause, Identity, Placement, Record, Role, Token};
 pub use secrets::Secrets;

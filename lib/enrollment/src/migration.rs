@@ -28,3 +28,14 @@ pub struct MigrationProgress {
     /// One sentence for each host whose other clients of the leader would be.
     pub clients: Vec<String>,
 }
+
+/// Whether a master's flag with this value refuses what masters otherwise allow. An import carries such flags over, and so
+/// does each master that joins.
+pub fn is_restriction(flag: &str, value: &str) -> bool {
+    match flag {
+        "firewall_rules" | "former_requirement" | "rate_limits" | "roles" => !value.is_empty(),
+        "require_agent_domain" | "require_peer_address_ip_match" => value == "true",
+        "root_submissions" => value == "false",
+        _ => false,
+    }
+}

@@ -275,6 +275,9 @@ pub struct Bundle {
     /// See [`Trust::lineage`].
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub lineage: Vec<String>,
+    /// For people: see [`Issuer::root_for_browsers`].
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub browser_root: Option<String>,
 }
 
 impl Bundle {
@@ -308,6 +311,7 @@ impl Bundle {
             ("masters", format!("{masters}\n")),
             ("ca.pem", self.trusted.api.clone()),
         ];
+        files.extend(self.browser_root.clone().map(|root| ("browser.pem", root)));
         if *role == Role::Agent {
             // The only format that the agent of Apache Mesos reads.
             let credential = serde_json::json!({"principal": self.identity.principal, "secret": self.secret});
@@ -383,6 +387,9 @@ pub trait Issuer: Send + Sync {
         identity: &Identity,
         requests: &Pems,
     ) -> Result<Certificates, String>;
+
+    /// The root of the HTTP port, limited to the names and the subnets of `hosts`.
+    fn root_for_browsers(&self, authority: &Authority, secrets: &Secrets, hosts: &[String]) -> Result<String, String>;
 
     /// Generates new roots and keys.
     fn rotate(&self, authority: &mut Authority, secrets: &mut Secrets) -> Result<(), String>;

@@ -4,11 +4,12 @@
 //! The very same masters, agents and clients run as real processes ([`Seams::real`]) and, whole clusters in one
 //! process, under a simulator that implements these traits on simulated time and a simulated network.
 //! Monotonic time needs no trait: it is `tokio::time`, which a simulator pauses and advances.
-//! This crate must never know a protocol above TCP; file access has its own seam, the log store of `replicated-log`.
+//! This crate knows no protocol above TCP, except for the rejections of a [`Gate`]; file access has its own seam, the log store of `replicated-log`.
 //! [`Peek`], [`spawn`] and [`stalls`] are here because every crate that uses tokio already depends on this one.
 
 pub mod address;
 mod blocking;
+mod gate;
 mod leniency;
 mod name_cache;
 mod peek;
@@ -26,10 +27,11 @@ use futures_util::future::BoxFuture;
 use tokio::io::{AsyncRead, AsyncWrite};
 
 pub use blocking::{Blocking, block_in_place};
+pub use gate::{FindUser, Gate, SocketOwner, Stranger, socket_owner};
 pub use leniency::{Leniency, Weakness};
 pub use name_cache::NameCache;
 pub use peek::{Peek, PeekAndUpdate, Peeked};
-pub use real::{OsEntropy, SystemClock, TokioNetwork, is_out_of_descriptors, keep_alive};
+pub use real::{GatedNetwork, OsEntropy, SystemClock, TokioNetwork, is_out_of_descriptors, keep_alive};
 pub use task::spawn;
 
 /// Padding that makes a probe fill an Ethernet frame. A path with a wrong MTU passes smaller ones, but no real work.
@@ -81,6 +83,11 @@ pub trait Network: Send + Sync + Debug + 'static {
     /// The network below this one, if this one adds TLS to it.
     fn unencrypted(&self) -> Option<Arc<dyn Network>> {
         None
+    }
+
+    /// What restricts this port to its owner, if anything does.
+    fn gate(&self, port: u16) -> Option<Arc<Gate>> {
+        self.unencrypted()?.gate(port)
     }
 
     /// This network, but it connects in plain text to a peer without TLS at an address from which it accepts plain text. Any

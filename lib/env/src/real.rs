@@ -4,8 +4,10 @@ mod connection;
 mod race;
 mod resolve;
 
+use std::collections::BTreeMap;
 use std::io;
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use futures_util::future::BoxFuture;
@@ -14,7 +16,7 @@ use tokio::net::{TcpListener, TcpStream};
 
 pub use self::connection::keep_alive;
 use self::connection::{Connection, Side};
-use crate::{BoxStream, Clock, Entropy, Listener, Network};
+use crate::{BoxStream, Clock, Entropy, Gate, Listener, Network};
 
 /// Pending connections the kernel keeps while a process is busy; a restarted master is met by its whole fleet at once.
 const LISTEN_BACKLOG: i32 = 65_535;
@@ -26,17 +28,7 @@ pub struct TokioNetwork;
 
 impl Network for TokioNetwork {
     fn listen(&self, address: SocketAddr) -> BoxFuture<'_, io::Result<Box<dyn Listener>>> {
-        Box::pin(async move {
-            let domain = socket2::Domain::for_address(address);
-            let socket = socket2::Socket::new(domain, socket2::Type::STREAM, None)?;
-            // A restarted process takes its port back although old connections linger in TIME_WAIT.
-            socket.set_reuse_address(true)?;
-            socket.set_nonblocking(true)?;
-            socket.bind(&address.into())?;
-            socket.listen(LISTEN_BACKLOG)?;
-            let listener = TcpListener::from_std(socket.into())?;
-            Ok(Box::new(TokioListener(listener)) as Box<dyn Listener>)
-        })
+        Box::pin(async move { listen(address, None) })
     }
 
     fn connect<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<BoxStream>> {
@@ -59,16 +51,57 @@ impl Network for TokioNetwork {
     }
 }
 
+/// A [`TokioNetwork`] with a gate at each of these ports.
+#[derive(Clone, Debug, Default)]
+pub struct GatedNetwork(pub BTreeMap<u16, Arc<Gate>>);
+
+impl Network for GatedNetwork {
+    fn listen(&self, address: SocketAddr) -> BoxFuture<'_, io::Result<Box<dyn Listener>>> {
+        Box::pin(async move { listen(address, self.gate(address.port())) })
+    }
+
+    fn connect<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<BoxStream>> {
+        TokioNetwork.connect(address)
+    }
+
+    fn endpoints<'a>(&'a self, address: &'a str) -> BoxFuture<'a, Vec<String>> {
+        TokioNetwork.endpoints(address)
+    }
+
+    fn gate(&self, port: u16) -> Option<Arc<Gate>> {
+        self.0.get(&port).cloned()
+    }
+}
+
+fn listen(address: SocketAddr, gate: Option<Arc<Gate>>) -> io::Result<Box<dyn Listener>> {
+    let domain = socket2::Domain::for_address(address);
+    let socket = socket2::Socket::new(domain, socket2::Type::STREAM, None)?;
+    // A restarted process takes its port back although old connections linger in TIME_WAIT.
+    socket.set_reuse_address(true)?;
+    socket.set_nonblocking(true)?;
+    socket.bind(&address.into())?;
+    socket.listen(LISTEN_BACKLOG)?;
+    let socket = TcpListener::from_std(socket.into())?;
+    Ok(Box::new(TokioListener { socket, gate }))
+}
+
 #[derive(Debug)]
-struct TokioListener(TcpListener);
+struct TokioListener {
+    socket: TcpListener,
+    gate: Option<Arc<Gate>>,
+}
 
 impl Listener for TokioListener {
     fn accept(&mut self) -> BoxFuture<'_, io::Result<(BoxStream, SocketAddr)>> {
         Box::pin(async move {
             loop {
-                let (stream, peer) = self.0.accept().await?;
+                let (stream, peer, stranger) = match &self.gate {
+                    Some(gate) => gate.pass(&self.socket).await?,
+                    None => self.socket.accept().await.map(|(stream, peer)| (stream, peer, None))?,
+                };
                 // Fails for a connection that its peer has already reset; the next one is not to suffer for it.
-                if let Ok(connection) = Connection::new(stream, Side::Server) {
+                if let Ok(mut connection) = Connection::new(stream, Side::Server) {
+                    connection.stranger = stranger;
                     return Ok((Box::new(connection) as BoxStream, peer));
                 }
             }
@@ -76,7 +109,7 @@ impl Listener for TokioListener {
     }
 
     fn local_addr(&self) -> io::Result<SocketAddr> {
-        self.0.local_addr()
+        self.socket.local_addr()
     }
 }
 

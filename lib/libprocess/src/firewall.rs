@@ -8,6 +8,19 @@ use serde_json::{Value, json};
 
 use crate::{HttpResponse, Routes};
 
+/// Those of Apache's masters and agents. One file of rules may serve for all of them.
+const OTHER_ACTORS: [&str; 9] = [
+    "__processes__",
+    "containerizer",
+    "master",
+    "memory-profiler",
+    "monitor",
+    "profiler",
+    "registrar",
+    "slave",
+    "system",
+];
+
 /// The disabled endpoints, written as `{"disabled_endpoints":{"paths":["/files/browse"]}}`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Firewall {
@@ -35,8 +48,10 @@ impl Firewall {
         is_disabled.then(|| HttpResponse::text(403, format!("Endpoint '{path}' is disabled")))
     }
 
-    /// A sentence for each rule that matches no endpoint.
-    pub fn warnings<T>(&self, routes: &Routes<T>) -> Vec<String> {
+    /// A warning for each rule that names an endpoint of another kind of process.
+    ///
+    /// Errors: another rule matches no endpoint, so what its author meant would stay enabled.
+    pub fn check<T>(&self, routes: &Routes<T>) -> Result<Vec<String>, String> {
         let matches = |listed: &str| {
             let prefix = listed.strip_suffix('*');
             let path = prefix.unwrap_or(listed);
@@ -47,9 +62,17 @@ impl Firewall {
             (is_found && !path.contains(['*', '?']))
                 || prefix.is_some_and(|it| beginning_with(routes, it).next().is_some())
         };
-        let idle = self.paths.iter().filter(|listed| !matches(listed));
-        idle.map(|path| format!("--firewall_rules: {path:?} matches no endpoint, so it disables nothing"))
-            .collect()
+        let judge = |path: &String| {
+            let actor = path.split('/').nth(1).unwrap_or_default();
+            let is_foreign =
+                routes.split(path).1 == path && OTHER_ACTORS.iter().any(|it| actor.split('(').next() == Some(it));
+            let text = format!("{path:?} matches no endpoint");
+            match is_foreign {
+                true => Ok(format!("--firewall_rules: {text}, so it disables nothing")),
+                false => Err(format!("{text}; correct or remove it")),
+            }
+        };
+        self.paths.iter().filter(|listed| !matches(listed)).map(judge).collect()
     }
 }
 
@@ -141,23 +164,18 @@ mod tests {
         let firewall: Firewall = rules.parse().unwrap();
         let is_disabled = ["/files/read", "/read", "/state"].map(|path| firewall.reject(&routes, path).is_some());
         assert_eq!(is_disabled, [true, true, false]);
-        let warnings = firewall.warnings(&routes);
-        assert!(
-            matches!(&warnings[..], [star, typo] if star.contains("/*/state") && typo.contains("/staet")),
-            "{warnings:?}"
-        );
-    }
-
-    #[test]
-    fn rules_that_would_disable_nothing_by_mistake_are_rejected() {
-        for rules in [
-            r#"{"disabled_endpoint": {}}"#,
-            r#"{"disabled_endpoints": {"paths": "/a"}}"#,
-            "[]",
-            "/a",
-        ] {
-            assert!(rules.parse::<Firewall>().is_err(), "{rules}");
+        let check = |path| {
+            json!({"disabled_endpoints": {"paths": [path]}})
+                .to_string()
+                .parse::<Firewall>()?
+                .check(&routes)
+        };
+        for typo in ["/*/state", "/staet", "/master/staet"] {
+            assert!(check(typo).unwrap_err().contains(typo));
         }
-        assert_eq!("{}".parse(), Ok(Firewall::default()));
+        assert_eq!(
+            [check("/files/*"), check("/profiler/start")].map(|it| it.unwrap().len()),
+            [0, 1]
+        );
     }
 }

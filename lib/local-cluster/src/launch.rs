@@ -62,6 +62,8 @@ impl Launch {
         let mut command = command(&self.program);
         command
             .args(&self.arguments)
+            // No other host or user reaches such a network, and its members have to serve each other.
+            .envs(self.namespace.iter().map(|_| ("MESOS_INSECURE", "true")))
             .envs(self.environment.iter().map(|(name, value)| (name, value)))
             .stdin(Stdio::null())
             .stdout(log.try_clone().context("cannot share the log file")?)

@@ -20,9 +20,11 @@ pub(crate) struct Context {
     /// Its own certificate, then intermediate authorities; empty without an identity.
     pub(crate) chain: Vec<X509>,
     /// Those of the CA file.
-    authorities: Vec<X509>,
+    pub(crate) authorities: Vec<X509>,
     /// Verifies without regard to dates. `None` with the system's authorities, which are not watched.
     timeless: Option<X509Store>,
+    /// Those of `former_ca_file`.
+    pub(crate) former_authorities: Vec<X509>,
 }
 
 impl std::fmt::Debug for Context {
@@ -48,6 +50,10 @@ impl Context {
         Ok(Context {
             ssl,
             chain,
+            former_authorities: settings
+                .former_ca_file
+                .as_deref()
+                .map_or(Ok(Vec::new()), read_certificates)?,
             timeless: timeless_store(settings, &authorities)?,
             authorities,
         })
@@ -198,7 +204,7 @@ pub(crate) fn read_identity(Identity { cert_file, key_file }: &Identity) -> Resu
 }
 
 /// At least one.
-fn read_certificates(file: &Path) -> Result<Vec<X509>, Error> {
+pub(crate) fn read_certificates(file: &Path) -> Result<Vec<X509>, Error> {
     match X509::stack_from_pem(&read(file, Kind::Certificate)?) {
         Ok(certificates) if certificates.is_empty() => Err(Error::file(file, "contains no certificate in PEM format")),
         Ok(certificates) => Ok(certificates),

@@ -34,10 +34,11 @@ use std::sync::Arc;
 use seams::Seams;
 
 pub use inspection::CertificateStatus;
+pub use names::is_for_host;
 pub use network::TlsNetwork;
 pub use peers::PeerCertificate;
 pub use reload::request_reload;
-pub use settings::{Identity, NameCheck, Purpose, Settings};
+pub use settings::{Identity, NameCheck, Purpose, Requirement, Settings};
 pub use variables::{Side, Variables};
 
 /// Why TLS cannot be set up.

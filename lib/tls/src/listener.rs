@@ -14,6 +14,7 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use nix::sys::resource::{Resource, getrlimit};
+use openssl::ssl::SslVerifyMode;
 use recurring::RecurringBy;
 use seams::{BoxStream, Listener, Stream};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -26,7 +27,7 @@ use tokio_util::task::AbortOnDropHandle;
 use tracing::{debug, warn};
 
 use crate::admission::{Admissions, ClientKind, UNFINISHED_TIME};
-use crate::lenient::{Leniency, WeakPeer};
+use crate::lenient::{self, Leniency, WeakPeer};
 use crate::peers::Peer;
 use crate::reload::Current;
 use crate::stream::{Connection, explain_handshake, refusal};
@@ -76,6 +77,8 @@ struct Port {
     admission: Option<Arc<Admissions>>,
     /// There, all but HTTP clients move to these threads. Thousands of outgoing handshakes can keep them seconds behind.
     fleet_threads: Option<Handle>,
+    /// Set where clients are asked for the certificate that the former masters required.
+    certificates: Option<Arc<Leniency>>,
 }
 
 #[derive(Debug)]
@@ -111,7 +114,6 @@ impl TlsListener {
         };
         Ok(TlsListener {
             below,
-            leniency,
             waiting_max: usize::try_from(open_files / 4).map_or(WAITING_MAX, |it| it.min(WAITING_MAX)),
             room: match current.settings.purpose {
                 Purpose::Api => API_ROOM,
@@ -122,7 +124,9 @@ impl TlsListener {
                 accepted,
                 admission,
                 fleet_threads,
+                certificates: leniency.clone().filter(|it| it.asks_for_certificates()),
             }),
+            leniency,
             handshakes: JoinSet::new(),
             under_way: BTreeMap::new(),
             last_success: Instant::now(),
@@ -179,7 +183,8 @@ impl TlsListener {
         let (place, displaced) = oneshot::channel();
         self.under_way.insert(key, place);
         let port = self.port.clone();
-        let is_needed = |it: &Arc<Leniency>| !port.current.settings.accepts_plain(peer.ip()) && it.is_enabled();
+        let is_needed = |it: &Arc<Leniency>| !port.current.settings.accepts_plain(peer.ip()) && it.allows_plain_text();
+        port.certificates.iter().for_each(|it| it.forget_certificate(peer));
         let leniency = self.leniency.clone().filter(is_needed);
         let opening = async move { (key, open(port, leniency, stream, peer, displaced).await) };
         self.handshakes.spawn_on(opening, &self.runtime);
@@ -216,9 +221,11 @@ async fn open(
     let deadline = Instant::now() + HANDSHAKE_TIMEOUT;
     let peer = address.ip();
     let accepts_plain = port.current.settings.accepts_plain(peer) || leniency.is_some();
-    let plain = |stream: BoxStream| match &leniency {
-        Some(leniency) => leniency.track(WeakPeer::Client(address), stream),
-        None => stream,
+    let plain = |stream: BoxStream| match (&leniency, &port.certificates) {
+        (Some(leniency), _) => leniency.track(WeakPeer::Client(address), stream),
+        // The operator has exempted its address from TLS.
+        (None, Some(certificates)) => certificates.track(WeakPeer::Certified(address), stream),
+        (None, None) => stream,
     };
     let first = tokio::select! {
         biased;
@@ -236,7 +243,7 @@ async fn open(
         deadline.saturating_duration_since(Instant::now()),
     );
     let threads = port.fleet_threads.clone().filter(|_| kind != ClientKind::Http);
-    let securing = Box::pin(secure(port, stream, peer, (first, kind), left, displaced));
+    let securing = Box::pin(secure(port, stream, address, (first, kind), left, displaced));
     match threads {
         Some(threads) => AbortOnDropHandle::new(threads.spawn(securing)).await?,
         None => securing.await,
@@ -247,7 +254,7 @@ async fn open(
 async fn secure(
     port: Arc<Port>,
     mut stream: Connection<BoxStream>,
-    peer: IpAddr,
+    peer: SocketAddr,
     (first, kind): (u8, ClientKind),
     left: Duration,
     mut displaced: oneshot::Receiver<()>,
@@ -276,7 +283,7 @@ async fn secure(
     let opening = async {
         if first == TLS_HANDSHAKE {
             // Boxed: thousands of waiting clients need no room for it.
-            let mut handshake = Box::pin(handshake(&port.current, stream, peer));
+            let mut handshake = Box::pin(handshake(&port, stream, peer));
             // The permit lasts until the handshake first waits for its peer.
             let step = poll_fn(|context| {
                 let _permit = permit.take();
@@ -308,13 +315,24 @@ async fn secure(
     }
 }
 
-async fn handshake(current: &Current, stream: impl Stream, peer: IpAddr) -> io::Result<BoxStream> {
-    let settings = &current.settings;
-    let mut stream = SslStream::new(current.session(settings.require_client_cert)?, stream)?;
+async fn handshake(port: &Port, stream: impl Stream, address: SocketAddr) -> io::Result<BoxStream> {
+    let (current, settings, peer) = (&port.current, &port.current.settings, address.ip());
+    let mut session = current.session(settings.require_client_cert)?;
+    if port.certificates.is_some() {
+        // A machine that joins has none yet, and an issued password needs none.
+        session.set_verify_callback(SslVerifyMode::PEER, |_, _| true);
+    }
+    let mut stream = SslStream::new(session, stream)?;
     if let Err(error) = Pin::new(&mut stream).accept().await {
         current.note_failed_handshake(Peer::Client(peer), stream.ssl());
         close(stream.get_mut(), &[]).await;
         return Err(explain_handshake(&error, stream.ssl()));
+    }
+    if let Some(certificates) = &port.certificates {
+        return Ok(match lenient::is_certified(current, stream.ssl(), peer).await? {
+            true => certificates.track(WeakPeer::Certified(address), Box::new(stream)),
+            false => Box::new(stream),
+        });
     }
     if settings.require_client_cert {
         names::check(settings, stream.ssl().peer_certificate(), &peer.to_string()).await?;

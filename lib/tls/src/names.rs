@@ -74,9 +74,25 @@ pub(crate) async fn check(settings: &Settings, certificate: Option<X509>, host: 
     if !names.are_allowed(settings) {
         return Err(names.are_not("one of --raft_allowed_names"));
     }
-    let NameCheck::ReverseLookup { or_address } = settings.name_check else {
-        return Ok(());
-    };
+    match settings.name_check {
+        NameCheck::ReverseLookup { or_address } => check_host(&names, or_address, host).await,
+        NameCheck::Dialled => Ok(()),
+    }
+}
+
+/// Whether a certificate has this address, or the name that reverse DNS gives it.
+pub(crate) async fn has_host(certificate: &X509, address: IpAddr) -> bool {
+    check_host(&Names::of(certificate), true, &address.to_string())
+        .await
+        .is_ok()
+}
+
+/// Whether the certificate in a file has this address, or the name that reverse DNS gives it.
+pub async fn is_for_host(cert_file: &std::path::Path, address: IpAddr) -> Result<bool, crate::Error> {
+    Ok(has_host(&crate::context::read_certificates(cert_file)?[0], address).await)
+}
+
+async fn check_host(names: &Names, or_address: bool, host: &str) -> io::Result<()> {
     let expected = match host.parse::<IpAddr>() {
         Ok(_) if or_address && names.has(host) => return Ok(()),
         Ok(address) => HOST_NAMES

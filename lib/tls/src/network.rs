@@ -20,7 +20,7 @@ use tokio_util::task::AbortOnDropHandle;
 use crate::Purpose;
 use crate::abandoned::Abandoned;
 use crate::admission::{Admissions, ClientKind};
-use crate::lenient::{Leniency, WeakPeer};
+use crate::lenient::{self, Leniency, WeakPeer};
 use crate::listener::TlsListener;
 use crate::peer_names::{PeerNames, is_host_name};
 use crate::peers::{Peer, PeerCertificate};
@@ -140,7 +140,12 @@ impl TlsNetwork {
         };
         let (weakness, stream) = match unverified {
             Some(stream) => (Weakness::Unverified, stream),
-            None => (Weakness::Plain, below().await?),
+            None if leniency.allows_plain_text() => (Weakness::Plain, below().await?),
+            None => {
+                return Err(refusal(
+                    "the peer lacks the TLS or the certificate that the former masters required",
+                ));
+            }
         };
         Ok(leniency.track(WeakPeer::Server(address.to_owned(), weakness), stream))
     }
@@ -401,6 +406,11 @@ impl Connector {
         let mut stream = SslStream::new(self.current.session(false)?, stream)?;
         let connected = Pin::new(&mut stream).connect().await;
         connected.map_err(|error| explain_handshake(&error, stream.ssl()))?;
+        if !lenient::is_former_server(&self.current, stream.ssl())? {
+            return Err(refusal(
+                "the peer's certificate is not from an authority in --former_ca_file",
+            ));
+        }
         self.initiated.fetch_add(1, Ordering::Relaxed);
         Ok(Box::new(stream))
     }

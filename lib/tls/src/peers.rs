@@ -175,7 +175,7 @@ impl Peers {
         Ok(Some(lease))
     }
 
-    fn is_revoked(&self, certificate: &X509) -> bool {
+    pub(crate) fn is_revoked(&self, certificate: &X509) -> bool {
         units_of(certificate).any(|unit| self.rejected_units.load().contains(&unit))
     }
 

@@ -91,6 +91,10 @@ impl Current {
         Ok(session)
     }
 
+    pub(crate) fn context(&self) -> Arc<Context> {
+        self.context.load_full()
+    }
+
     /// Whether there is an own certificate, and it has no IP address.
     pub(crate) fn lacks_address(&self) -> bool {
         let context = self.context.load();

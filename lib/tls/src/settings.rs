@@ -53,6 +53,42 @@ pub enum NameCheck {
     },
 }
 
+/// What the masters from which a cluster was imported have required of their peers.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Requirement {
+    /// They accepted plain text.
+    #[default]
+    None,
+    /// TLS.
+    Tls,
+    /// A client certificate of their authority.
+    Certificate,
+    /// One that is also for the client's host.
+    HostCertificate,
+}
+
+impl Requirement {
+    /// As in flags.
+    pub fn name(self) -> &'static str {
+        match self {
+            Requirement::None => "none",
+            Requirement::Tls => "tls",
+            Requirement::Certificate => "certificate",
+            Requirement::HostCertificate => "host_certificate",
+        }
+    }
+}
+
+impl std::str::FromStr for Requirement {
+    type Err = &'static str;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        let mut all = [Self::None, Self::Tls, Self::Certificate, Self::HostCertificate].into_iter();
+        all.find(|it| it.name() == text)
+            .ok_or("expected none, tls, certificate or host_certificate")
+    }
+}
+
 /// The settings of a [`TlsNetwork`](crate::TlsNetwork).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Settings {
@@ -76,6 +112,10 @@ pub struct Settings {
     pub support_downgrade: bool,
     /// Addresses that may connect in plain text, unless clients need certificates.
     pub plain_from: Vec<IpAddr>,
+    /// Limits the exceptions of [`seams::Leniency`].
+    pub former_requirement: Requirement,
+    /// The authorities that the former masters have trusted (PEM).
+    pub former_ca_file: Option<PathBuf>,
     /// Suites of TLS 1.2 in OpenSSL's syntax, the preferred first.
     pub ciphers: String,
     /// Curves, separated by colons; `None` leaves them to OpenSSL.
@@ -103,6 +143,8 @@ impl Settings {
             verification_depth: 4,
             support_downgrade: false,
             plain_from: Vec::new(),
+            former_requirement: Requirement::None,
+            former_ca_file: None,
             ciphers: format!("{MODERN_CIPHERS}:{MESOS_CIPHERS}"),
             ecdh_curves: default_curves(),
             tls_v1_2: true,

@@ -235,6 +235,8 @@ pub struct MasterConfig {
     pub require_agent_domain: bool,
     /// `--whitelist`: a file with the host names of the agents that may be offered.
     pub whitelist: Option<PathBuf>,
+    /// `--former_requirement`, unless it is `none`. The network enforces it.
+    pub former_requirement: Option<&'static str>,
     /// `--firewall_rules`.
     pub firewall: Firewall,
     /// `--weights`: the first weights of a cluster that has none.
@@ -339,6 +341,7 @@ impl Default for MasterConfig {
             local_region: None,
             require_agent_domain: false,
             whitelist: None,
+            former_requirement: None,
             firewall: Firewall::default(),
             weights: Vec::new(),
             min_allocatable: MinAllocatable::mesos_default(),
@@ -381,8 +384,8 @@ pub struct ConfigError {
 }
 
 impl ConfigError {
-    pub(crate) fn new(flag: &'static str, problem: &str) -> Self {
-        let problem = problem.to_owned();
+    pub(crate) fn new(flag: &'static str, problem: impl Into<String>) -> Self {
+        let problem = problem.into();
         ConfigError { flag, problem }
     }
 }

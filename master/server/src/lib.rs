@@ -25,8 +25,8 @@ mod zookeeper;
 pub use backup::initial_state::{InitialState, InitialStateError};
 pub use backup::schedule::BackupSettings;
 pub use backup::snapshot_file::{
-    ReadStoppedError, SnapshotFileError, SnapshotHead, inspect_snapshot, read_snapshot, read_stopped, replay_stopped,
-    save_stopped, write_snapshot,
+    Inspection, ReadStoppedError, SnapshotFileError, SnapshotHead, inspect_snapshot, read_snapshot, read_stopped,
+    replay_stopped, save_stopped, write_snapshot,
 };
 pub use compat::*;
 pub use config::logging_level::LogControl;

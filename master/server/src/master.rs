@@ -159,7 +159,12 @@ impl Master {
 
     async fn assemble(mut config: MasterConfig, seams: Seams) -> Result<Master, StartError> {
         config.review()?;
-        let backups = config.backups.clone().map(|it| Backups::new(it, &seams)).transpose()?;
+        let whitelist = Whitelist::open(config.whitelist.as_deref())?;
+        let backups = config
+            .backups
+            .clone()
+            .map(|it| Backups::new(it, config.secrets_keys.clone(), &seams))
+            .transpose()?;
         let published = Arc::new(ArcSwap::from_pointee(Published::default()));
         let authentication = Authentication::start(&config, published.clone(), &seams)?;
         let usage = migration::usage::Usage::new(&seams, authentication.clone(), config.has_identity);
@@ -206,7 +211,7 @@ impl Master {
             hostname,
             validation: config.validation(),
             acls: ArcSwapOption::new(config.acls.clone()),
-            whitelist: Whitelist::open(config.whitelist.as_deref()),
+            whitelist,
 
             starved_frameworks: ArcSwap::default(),
             published,

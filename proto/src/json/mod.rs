@@ -17,6 +17,7 @@ mod node;
 mod parse;
 pub(crate) mod put;
 pub(crate) mod read;
+mod repeated_key;
 mod required;
 mod to_serde;
 mod write;
@@ -29,6 +30,7 @@ pub use node::{Node, Number, Object};
 pub use parse::{MAX_DEPTH, MAX_ECHO, parse};
 pub use put::{FieldSink, Items, Members, Value};
 pub use read::Reading;
+pub use repeated_key::repeated_key;
 pub(crate) use to_serde::serialize;
 pub use write::{append, to_vec};
 

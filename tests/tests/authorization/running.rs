@@ -186,7 +186,7 @@ fn masters_get_their_acls_one_by_one_and_callers_without_a_proof_have_no_name() 
         {"principals": {"values": [ADMIN]}, "roles": {"type": "ANY"}},
         {"principals": {"type": "NONE"}, "roles": {"values": [ROLE]}},
     ]);
-    let acls = json!({"update_weights": rules, "register_frameworks": rules, "set_quotas": []});
+    let acls = json!({"update_weights": rules, "register_frameworks": rules});
     for index in 0..3 {
         let audit_log = audit_file(&cluster, index).display().to_string();
         cluster.masters[index].set_env("MESOS_ACLS", &acls.to_string());
@@ -201,7 +201,6 @@ fn masters_get_their_acls_one_by_one_and_callers_without_a_proof_have_no_name() 
             Ok(if index < 2 { names_acls } else { status.status.success() })
         })?;
     }
-    ensure!(cluster.masters[0].log_text().contains(r#""set_quotas" is ignored"#));
     check_adoption(&mut cluster, &former)?;
     check_audit_log(&mut cluster)?;
     cluster.passed()

@@ -97,14 +97,27 @@ fn masters_with_different_flags_agree_and_a_size_applies_once_all_have_it() -> R
 }
 
 #[test]
+fn a_mistake_in_a_restriction_keeps_the_master_from_starting() -> Result<()> {
+    cluster_tests::site::Site::new()?.run(
+        r#"refuses() { fails_with "$1" timeout 60 mesoraft master --ip=$NET.1 --initial_cluster=1=$NET.1:5150 --work_dir=data "${@:2}"; }
+        refuses 'unknown entry "run_task"' --acls='{"run_task": []}'
+        refuses '"/staet" matches no endpoint' --firewall_rules='{"disabled_endpoints": {"paths": ["/staet"]}}'
+        refuses '"paths" occurs twice' --firewall_rules='{"disabled_endpoints": {"paths": ["/state"], "paths": []}}'
+        refuses 'limits.0..qsp' --rate_limits='{"limits": [{"principal": "a", "qsp": 1}]}'
+        refuses 'whitelist.*cannot read' --whitelist=missing
+        MESOS_AUTHENTICATE_AGENT=true refuses 'correct it to MESOS_AUTHENTICATE_AGENTS'"#,
+    )
+    .map(drop)
+}
+
+#[test]
 fn settings_work_as_meant_or_are_named_in_the_status() -> Result<()> {
     let mut cluster = Cluster::builder()
         .agents(1)
         .master_flag("--weights=web=3;batch=1")
         .master_flag("--registry_gc_interval=0secs")
         .master_flag("--max_completed_frameworks=many")
-        .master_flag(r#"--acls={"run_task":[]}"#)
-        .master_flag(r#"--firewall_rules={"disabled_endpoints":{"paths":["/files/*","/staet"]}}"#)
+        .master_flag(r#"--firewall_rules={"disabled_endpoints":{"paths":["/files/*","/profiler/start"]}}"#)
         .agent_flag("--hostname=web-2")
         .agent_flag(r#"--default_container_info={"type":"MESOS","hostnme":"a"}"#)
         .lay_out()?;
@@ -125,8 +138,7 @@ fn settings_work_as_meant_or_are_named_in_the_status() -> Result<()> {
     for words in [
         "--registry_gc_interval is ignored",
         "--max_completed_frameworks is ignored: invalid value 'many'",
-        "--acls: unknown entry",
-        r#""/staet" matches no endpoint"#,
+        r#""/profiler/start" matches no endpoint"#,
         r#"--default_container_info: "hostnme" is ignored"#,
         r#""web-*" is not a host name"#,
         "--whitelist differs between the masters",

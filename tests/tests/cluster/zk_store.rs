@@ -285,7 +285,7 @@ fn an_open_store_is_a_warning_until_acls_close_it() -> Result<()> {
     const WARNING: &str = "the ZooKeeper store is open";
     network::enter_own("192.0.2.1")?;
     let mut cluster = store().masters(1).lay_out()?;
-    cluster.masters[0].set_flag("ip", "0.0.0.0");
+    cluster.masters[0].open_at("0.0.0.0");
     cluster.masters[0].set_flag("advertise_ip", "127.0.0.1");
     cluster.masters[0].start()?;
     logs(&cluster.masters[0], WARNING)?;

@@ -22,11 +22,11 @@ fn misspelt_names_and_an_empty_resources_file_show_in_the_log_and_in_status() ->
         node.set_flag(flag, &credentials);
         node.set_flag("acls", acls);
     }
-    cluster.masters[0].set_env("MESOS_AUTHENTICATE_AGENT", "true");
+    cluster.masters[0].set_env("MESOS_OFFER_TIMEOT", "5mins");
     cluster.agents[0].set_flag("resources", &format!("file://{resources}"));
     cluster.start()?;
 
-    let variable = "MESOS_AUTHENTICATE_AGENT is ignored; did you mean MESOS_AUTHENTICATE_AGENTS?";
+    let variable = "MESOS_OFFER_TIMEOT is ignored; did you mean MESOS_OFFER_TIMEOUT?";
     let (principal, empty) = ("has no credential; did you mean", "resources is empty");
     status_becomes(&cluster, &[0], 0, &[variable, principal, empty, "1 more in its log"])?;
     for (node, warnings) in [

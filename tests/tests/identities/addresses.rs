@@ -41,14 +41,16 @@ fn a_server_moves_by_its_settings_or_by_a_flag() -> Result<()> {
         test $(mesoraft members list | grep -cE "$NET.1[123]:5150") = 3
         test $(identity_id 2 master) = $own
         test $(mesoraft identities list | grep -w joined | grep -cE "$NET.1[123] ") = 7
+        # The agent is about to lose the only address that has stayed the same since it last heard from the masters.
+        eventually grep $NET.13:5050 1/var/lib/mesoraft-agent/meta/members
         stop 1 master
         eventually as $(identity 2 operator) run -- true"#])
 }
 
 #[test]
-fn a_clone_takes_nothing_from_its_original_and_gets_its_own_identity() -> Result<()> {
+pub(crate) fn a_clone_takes_nothing_from_its_original_and_gets_its_own_identity() -> Result<()> {
     run(&[
-        r#"on 1 init; token agent > agent.token; on 2 join --token_file=agent.token
+        r#"on 1 init; token agent > agent.token; on 2 join --token_file=agent.token; age
         before="$(agent_id 1) $(agent_id 2) $(identity_id 1 master) $(identity_id 2 agent)"
         clone 2 3; readdress 3 agent 3; start 3 agent
         eventually 'grep "is a clone of the one at" 3/var/log/mesoraft-agent.log'
@@ -60,7 +62,7 @@ fn a_clone_takes_nothing_from_its_original_and_gets_its_own_identity() -> Result
         clone 1 4
         fails_with 'is a clone' on 4 init
         on 4 join $(token master)
-        grep -x MESOS_NODE_ID=2 4/etc/mesoraft/master
+        test $(node_id 4) -gt $(node_id 1)
         has_agents 4
         test "$before" = "$(agent_id 1) $(agent_id 2) $(identity_id 1 master) $(identity_id 2 agent)"
         mesoraft run -- true"#,
@@ -68,9 +70,9 @@ fn a_clone_takes_nothing_from_its_original_and_gets_its_own_identity() -> Result
 }
 
 #[test]
-fn the_address_of_a_vanished_agent_is_reused_and_that_agent_returns_at_another() -> Result<()> {
+pub(crate) fn the_address_of_a_vanished_agent_is_reused_and_that_agent_returns_at_another() -> Result<()> {
     run(&[
-        r#"on 1 init --agent=false; token agent > agent.token; on 2 join --token_file=agent.token
+        r#"on 1 init --agent=false; token agent > agent.token; on 2 join --token_file=agent.token; age
         id=$(agent_id 2)
         fails_with 'belongs to agent@' mesoraft join --token_file=agent.token --dir=thief --ip=$NET.2 --timeout=5secs
         # A new leader keeps an agent that has not returned for ten minutes.
@@ -84,10 +86,10 @@ fn the_address_of_a_vanished_agent_is_reused_and_that_agent_returns_at_another()
 }
 
 #[test]
-fn an_agent_at_a_removed_masters_address_cannot_pose_as_a_master() -> Result<()> {
+pub(crate) fn an_agent_at_a_removed_masters_address_cannot_pose_as_a_master() -> Result<()> {
     run(&[
-        r#"on 1 init --agent=false; on 2 join --agent=false $(token master); token agent > agent.token
-        mesoraft members remove 2; stop 2 master; rm -r 2
+        r#"on 1 init --agent=false; on 2 join --agent=false $(token master); token agent > agent.token; age
+        mesoraft members remove $(node_id 2); stop 2 master; rm -r 2
         mkdir -p 2/etc/mesoraft; echo MESOS_PORT=5050 > 2/etc/mesoraft/agent
         fails_with 'needs a master.s token' on 2 join --token_file=agent.token
         rm 2/etc/mesoraft/agent
@@ -109,9 +111,9 @@ fn an_agent_at_a_removed_masters_address_cannot_pose_as_a_master() -> Result<()>
 }
 
 #[test]
-fn a_restore_returns_a_reused_address_to_its_last_holder_and_revives_no_used_token() -> Result<()> {
+pub(crate) fn a_restore_returns_a_reused_address_to_its_last_holder_and_revives_no_used_token() -> Result<()> {
     run(&[
-        r#"on 1 init --agent=false; token agent > agent.token; on 2 join --token_file=agent.token
+        r#"on 1 init --agent=false; token agent > agent.token; on 2 join --token_file=agent.token; age
         once=$(token operator alice)
         mesoraft snapshot save backup; cp 1/etc/mesoraft/secrets.key key
         mesoraft join $once --dir=alice

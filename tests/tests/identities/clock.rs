@@ -77,12 +77,12 @@ fn a_clock_that_was_ahead_at_a_rotation_is_corrected_without_a_restart() -> Resu
 
 #[test]
 #[ignore = "needs libfaketime"]
-fn after_months_a_revoked_machine_stays_out_and_a_vanished_one_has_expired() -> Result<()> {
+pub(crate) fn after_months_a_revoked_machine_stays_out_and_a_vanished_one_has_expired() -> Result<()> {
     run(&[
         CLOCK,
         r#"on 1 init; token agent --ttl=365days > agent.token
         on 2 join --token_file=agent.token
-        mesoraft join --token_file=agent.token --dir=vanished --ip=$NET.3
+        mesoraft join --token_file=agent.token --dir=vanished --ip=$NET.3; age
         mesoraft identities revoke $NET.2
         stop 2 agent; stop 1 agent; stop 1 master
         set_clock +100d

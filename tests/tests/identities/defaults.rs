@@ -8,7 +8,7 @@ use cluster_tests::site::Site;
 use super::run;
 
 #[test]
-fn a_scheduled_backup_restores_the_cluster_and_a_repetition_adds_no_default() -> Result<()> {
+fn a_scheduled_backup_restores_the_cluster_and_an_empty_value_turns_backups_off() -> Result<()> {
     run(&[r#"on 1 init --agent=false > printed
         grep "written to $PWD/1/var/backups/mesoraft. Copy them to another machine" printed
         mkdir -p 2/etc/mesoraft; touch file
@@ -19,9 +19,8 @@ fn a_scheduled_backup_restores_the_cluster_and_a_repetition_adds_no_default() ->
         on 2 join --agent=false $masters
         eventually 'ls other\ disk/backups/*.snapshot && cp 1/var/backups/mesoraft/*.snapshot copy'
 
-        sed -i /MESOS_BACKUP_DIR/d 1/etc/mesoraft/master
+        echo MESOS_BACKUP_DIR= >> 1/etc/mesoraft/master
         on 1 init | grep 'writes no backups'
-        absent MESOS_BACKUP_DIR 1/etc/mesoraft/master
 
         stop 1 master; stop 2 master
         on 3 init --agent=false --restore=copy --secrets_key=1/etc/mesoraft/secrets.key

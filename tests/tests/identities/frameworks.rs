@@ -56,13 +56,13 @@ fn each_mistake_of_a_framework_is_named_and_corrected_without_a_teardown() -> Re
 }
 
 #[test]
-fn only_an_exempt_frameworks_executors_need_no_token_and_a_monitor_reads_their_figures() -> Result<()> {
+pub(crate) fn only_an_exempt_frameworks_executors_need_no_token_and_a_monitor_reads_their_figures() -> Result<()> {
     run(&[
         VOCABULARY,
         r#"mkdir -p 1/etc/mesoraft
         printf 'MESOS_%s\n' EXECUTOR_REGISTRATION_TIMEOUT=8secs 'RESOURCES="cpus:2;cpus(web):1;mem:1024"' > 1/etc/mesoraft/agent
         on 1 init
-        token framework old --users=$me --executor_tokens=false --dir=old; token framework new --users=$me --dir=new
+        token framework old --users=$me --executor_tokens=false --dir=old; token framework new --users=$me --dir=new; age
         executor() {
             local command="unset MESOS_EXECUTOR_AUTHENTICATION_TOKEN; exec python3 $CARGO_MANIFEST_DIR/apache/executor.py"
             echo '"executor": {"executor_id": {"value": "'$1'"}, "command": {"value": "'$command'"}}'

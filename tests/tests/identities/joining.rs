@@ -43,8 +43,8 @@ fn init_runs_a_task_and_clients_join_with_the_permissions_of_their_role() -> Res
 }
 
 #[test]
-fn a_join_that_cannot_work_says_why() -> Result<()> {
-    run(&[r#"on 1 init --agent=false
+pub(crate) fn a_join_that_cannot_work_says_why() -> Result<()> {
+    run(&[r#"on 1 init --agent=false; age
         fails_with 'not a join token' on 2 join hello
         fails_with 'truncated' on 2 join $(token agent | cut -c 1-60)
         fails_with 'not an address of this machine' mesoraft init --root=2 --ip=192.0.2.1
@@ -85,9 +85,9 @@ fn init_and_join_continue_after_a_kill_at_each_step() -> Result<()> {
         once=$(token master --uses=1)
         for step in $steps; do interrupt 2 $step join $once; done
         on 2 join $once
-        before=$(cat ?/run/*.pid ?/etc/mesoraft/{master,agent})
+        before=$(cat ?/run/*.pid ?/etc/mesoraft/{master,agent}{,.installed})
         on 1 init; on 2 join $once
-        test "$before" = "$(cat ?/run/*.pid ?/etc/mesoraft/{master,agent})"
+        test "$before" = "$(cat ?/run/*.pid ?/etc/mesoraft/{master,agent}{,.installed})"
         test $(mesoraft identities list | grep -c $NET) = 6
         has_agents 2"#],
     )
@@ -103,12 +103,12 @@ fn wiped_reinstalled_and_removed_masters_return() -> Result<()> {
 
         stop 3 master; rm -r 3
         on 3 join --agent=false $(token master)
-        grep -x MESOS_NODE_ID=3 3/etc/mesoraft/master
+        test $(node_id 3) = 3
         eventually mesoraft status
 
         eventually mesoraft members remove 2
         on 2 join $(token master) | grep 'old data is now in'
-        grep -x MESOS_NODE_ID=4 2/etc/mesoraft/master
+        test $(node_id 2) = 4
         eventually mesoraft status
         finish_task"#,
     ])

@@ -60,7 +60,7 @@ fn a_master_leaves_unless_that_costs_the_quorum() -> Result<()> {
         test -n "$(ls 1/var/lib/mesoraft/replicated_log.removed-*)"
         has_agents 1
         on 1 join $(token master)
-        grep -x MESOS_NODE_ID=4 1/etc/mesoraft/master
+        test $(node_id 1) = 4
         eventually 'mesoraft status && has_agents 2'"#])
 }
 

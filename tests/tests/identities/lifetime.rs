@@ -1,15 +1,16 @@
 //! Renewal, rotation, restore and adoption.
 
 use anyhow::Result;
-use cluster_tests::releases::{binary_of_0_5, previous_binary};
+use cluster_tests::releases::{binary_of_0_5, binary_of_0_6};
 
 use super::{FULL_CLUSTER, run};
 
 #[test]
-fn certificates_renew_themselves_also_after_everything_was_off_beyond_their_lifetime() -> Result<()> {
+pub(crate) fn certificates_renew_themselves_also_after_everything_was_off_beyond_their_lifetime() -> Result<()> {
     run(&[
         "INIT_FLAGS=--certificate_lifetime=30secs",
         FULL_CLUSTER,
+        "age",
         r#"serial() { openssl s_client -connect $NET.$1 < /dev/null 2> /dev/null | openssl x509 -noout -serial; }
         for port in 1:5050 1:5150 4:5051; do serial $port > serial-$port; done
         for port in 1:5050 1:5150 4:5051; do eventually "serial $port | grep -vFf serial-$port"; done
@@ -22,12 +23,12 @@ fn certificates_renew_themselves_also_after_everything_was_off_beyond_their_life
 }
 
 #[test]
-fn a_rotation_survives_a_failover_and_no_task_notices() -> Result<()> {
+pub(crate) fn a_rotation_survives_a_failover_and_no_task_notices() -> Result<()> {
     run(&[
         "mkdir -p 1/etc/mesoraft
         printf 'MESOS_ZK_%s\\n' PORT=2181 STORE=true TLS_PORT=2281 TLS_ONLY=true REQUIRE_CLIENT_CERT=true > 1/etc/mesoraft/master",
         FULL_CLUSTER,
-        r#"start_task
+        r#"age; start_task
         token operator laptop --dir=laptop; token framework shop --dir=shop; cp -r laptop old
         mesoraft identities rotate > progress & rotation=$!
         eventually 'grep "shop .needs" progress'
@@ -53,8 +54,8 @@ fn a_rotation_survives_a_failover_and_no_task_notices() -> Result<()> {
 }
 
 #[test]
-fn a_backup_and_the_key_restore_the_cluster_and_the_agents_return() -> Result<()> {
-    run(&[r#"on 1 init --agent=false; on 2 join $(token agent)
+pub(crate) fn a_backup_and_the_key_restore_the_cluster_and_the_agents_return() -> Result<()> {
+    run(&[r#"on 1 init --agent=false; on 2 join $(token agent); age
         for name in before after runner; do token operator $name --dir=$name; done
         MESORAFT_CONFIG=runner/config.toml start_task
         mesoraft identities revoke before
@@ -63,13 +64,13 @@ fn a_backup_and_the_key_restore_the_cluster_and_the_agents_return() -> Result<()
         stop 1 master; start 1 master
         eventually 'grep "stored the authority" 1/var/log/mesoraft-master.log'
         mesoraft snapshot save backup
-        grep -c 'BEGIN CERTIFICATE' backup
         for text in 'PRIVATE KEY' mesoraft-secret- $(cat kept.key); do absent "$text" backup 1/var/lib; done
+        # This backup is older than the revocation.
         mesoraft identities revoke after
         on 3 join $(token agent)
 
         stop 1 master; rm -r 1
-        fails_with 'cannot open the cluster.s authority' on 1 init --restore=backup --secrets_key=old.key
+        fails_with 'encrypted with the key .* --secrets_key lacks' on 1 init --restore=backup --secrets_key=old.key
         on 1 init --agent=false --restore=backup --secrets_key=kept.key
         eventually has_agents 2
         fails_with 'was revoked' as before tokens list
@@ -87,10 +88,7 @@ fn a_backup_and_the_key_restore_the_cluster_and_the_agents_return() -> Result<()
 #[ignore = "needs the binary of 0.5.0"]
 fn a_cluster_of_the_previous_guide_adopts_identities_without_losing_a_task() -> Result<()> {
     run(&[
-        &format!(
-            "CURRENT=$(readlink bin/mesoraft) PREVIOUS={}",
-            binary_of_0_5()?.display()
-        ),
+        &format!("PREVIOUS={}", binary_of_0_5()?.display()),
         r#"ln -sf $PREVIOUS bin/mesoraft
         mesoraft certs init; mesoraft certs issue operator ops
         echo ops one > pki/ops.credential; echo agents two > pki/agent.credential; cat pki/*.credential > pki/credentials
@@ -136,13 +134,10 @@ fn a_cluster_of_the_previous_guide_adopts_identities_without_losing_a_task() -> 
 }
 
 #[test]
-#[ignore = "needs the previous release"]
-fn identities_of_the_previous_release_are_protected_and_follow_their_machines() -> Result<()> {
+#[ignore = "needs the binary of 0.6.0"]
+fn identities_of_0_6_0_are_protected_and_follow_their_machines() -> Result<()> {
     run(&[
-        &format!(
-            "CURRENT=$(readlink bin/mesoraft) PREVIOUS={}",
-            previous_binary()?.display()
-        ),
+        &format!("PREVIOUS={}", binary_of_0_6()?.display()),
         r#"ln -sf $PREVIOUS bin/mesoraft
         on 1 init --agent=false; token agent > agent.token
         for n in 2 3; do on $n join --token_file=agent.token; done

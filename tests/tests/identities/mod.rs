@@ -1,20 +1,22 @@
 //! `init`, `join`, and the life of the identities that they issue, with real processes and default settings.
 
-mod addresses;
+pub(crate) mod addresses;
 mod apache_driver;
 mod apache_migration;
-mod clock;
+pub(crate) mod clock;
 mod defaults;
-mod frameworks;
+pub(crate) mod frameworks;
 mod interrupted_restore;
-mod joining;
+pub(crate) mod joining;
 mod leaving;
-mod lifetime;
+pub(crate) mod lifetime;
 mod migration;
-mod relay;
+pub(crate) mod protections;
+pub(crate) mod relay;
 mod restores;
 mod second_day;
-mod separation;
+pub(crate) mod separation;
+mod templates;
 mod verifiers;
 
 use anyhow::Result;

@@ -39,10 +39,10 @@ END
     }"#;
 
 #[test]
-fn a_relay_serves_plain_text_and_the_store_only_to_its_host() -> Result<()> {
+pub(crate) fn a_relay_serves_plain_text_and_the_store_only_to_its_host() -> Result<()> {
     let script = r#"
-        on 1 init --agent=false
-        cp 1/etc/mesoraft/master voter
+        on 1 init --agent=false; age
+        cp 1/etc/mesoraft/master.installed voter
         fails_with '--relay is for a master' on 2 join --relay $(token agent)
         token master > token
         mkdir -p 2/etc/mesoraft
@@ -51,7 +51,7 @@ fn a_relay_serves_plain_text_and_the_store_only_to_its_host() -> Result<()> {
         test ! -e $(identity 2 agent)
         mesoraft members list | grep "$relay:5150 *learner"
         serves_only_its_host
-        cmp voter 1/etc/mesoraft/master
+        cmp voter 1/etc/mesoraft/master.installed
 
         # The leader has no store.
         mesoraft zk sessions
@@ -72,7 +72,7 @@ fn a_relay_serves_plain_text_and_the_store_only_to_its_host() -> Result<()> {
         test $(pid 2 master) = $started
 
         mesoraft leave --root=2 --yes
-        ! grep -E '^MESOS_(RELAY|FOLLOWER|LEARNER)' 2/etc/mesoraft/master || false
+        ! grep -E '^MESOS_(RELAY|FOLLOWER|LEARNER)' 2/etc/mesoraft/master{,.installed} || false
         eventually mesoraft status
 
         # The settings of `--kubernetes`.
@@ -89,19 +89,19 @@ fn a_relay_serves_plain_text_and_the_store_only_to_its_host() -> Result<()> {
         on 1 join --relay
         eventually "store 2181 127.0.0.1 | grep -x -- -110"
         for port in 2181 2182; do eventually "store $port $NET.9 | grep -x -- -102"; done
-        absent MESOS_LEARNER 1/etc/mesoraft/master
+        absent MESOS_LEARNER 1/etc/mesoraft/master{,.installed}
         eventually mesoraft status"#;
     Site::new()?.run(&[HELPERS, script].join("\n")).map(drop)
 }
 
 #[test]
-fn a_lent_identity_serves_only_local_schedulers_and_ends_with_the_relay() -> Result<()> {
+pub(crate) fn a_lent_identity_serves_only_local_schedulers_and_ends_with_the_relay() -> Result<()> {
     let script = r#"
         subscribe() {
           local call='{"type": "SUBSCRIBE", "subscribe": {"framework_info": {"name": "f", "user": "nobody", "role": "web"}}}'
           curl -sSN --noproxy '*' -H Content-Type:application/json -d "$call" http://$relay:5050/api/v1/scheduler
         }
-        on 1 init --agent=false
+        on 1 init --agent=false; age
         token master > token
         fails_with admin on 2 join --relay --lend=admin --token_file=token
         on 2 join --relay --lend=toil --roles=web --token_file=token

@@ -38,7 +38,7 @@ fn a_restore_is_final_when_the_former_masters_return() -> Result<()> {
         first=$(nudges); eventually test '$(nudges)' -gt $((first + 1))
         test $(registrations 4) = $before
         for n in 1 5 6; do stop $n master; done
-        rm -r $(log 1)/log; sed -i "s/^MESOS_JOIN=.*/MESOS_JOIN=$NET.2:5150,$NET.3:5150/" 1/etc/mesoraft/master
+        rm -r $(log 1)/log; echo MESOS_JOIN=$NET.2:5150,$NET.3:5150 >> 1/etc/mesoraft/master
         start 1 master; stop 4 agent; start 4 agent
         eventually "grep 'waiting for a leader' 1/var/log/mesoraft-master.log"
         fails_with 'has replaced' mesoraft join --token_file=former.token --root=1 --timeout=3secs

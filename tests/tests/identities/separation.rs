@@ -7,9 +7,9 @@ use enrollment::{JoinToken, Role};
 use super::{FULL_CLUSTER, run};
 
 #[test]
-fn an_agents_token_yields_no_other_role_or_address() -> Result<()> {
+pub(crate) fn an_agents_token_yields_no_other_role_or_address() -> Result<()> {
     let site = Site::new()?;
-    let text = site.run("on 1 init --agent=false >&2; on 2 join $(token agent) >&2; token agent")?;
+    let text = site.run("on 1 init --agent=false >&2; on 2 join $(token agent) >&2; age >&2; token agent")?;
     let token = JoinToken::parse(&text).map_err(anyhow::Error::msg)?;
     let edited = |role, secret| {
         let mut token = token.clone();
@@ -50,11 +50,11 @@ fn an_agents_token_yields_no_other_role_or_address() -> Result<()> {
 }
 
 #[test]
-fn a_tls_key_yields_no_secret_whatever_the_token() -> Result<()> {
+pub(crate) fn a_tls_key_yields_no_secret_whatever_the_token() -> Result<()> {
     run(&[
         r#"on 1 init --agent=false; token agent > agent.token; on 2 join --token_file=agent.token
         token framework executors --addresses=$NET.2 --dir=executors
-        revoked=$(token master); mesoraft tokens revoke $revoked
+        revoked=$(token master); mesoraft tokens revoke $revoked; age
         # steal DIRECTORY TOKEN FLAG...
         steal() {
             rm -rf loot; mkdir loot; cp $1/key.pem loot
@@ -70,10 +70,10 @@ fn a_tls_key_yields_no_secret_whatever_the_token() -> Result<()> {
 }
 
 #[test]
-fn what_an_agent_holds_opens_nothing_else() -> Result<()> {
+pub(crate) fn what_an_agent_holds_opens_nothing_else() -> Result<()> {
     run(&[r#"mkdir -p 1/etc/mesoraft
         printf 'MESOS_ZK_%s\n' PORT=2181 STORE=true TLS_PORT=2281 TLS_ONLY=true REQUIRE_CLIENT_CERT=true > 1/etc/mesoraft/master
-        on 1 init; on 2 join $(token agent)
+        on 1 init; on 2 join $(token agent); age
         own=$(identity 2 agent) admin=$(identity 1 operator)
         absent $(secret $admin) 2
         absent $(cat 1/etc/mesoraft/secrets.key) 2
@@ -97,11 +97,13 @@ fn what_an_agent_holds_opens_nothing_else() -> Result<()> {
 }
 
 #[test]
-fn an_agent_is_sent_grants_and_never_a_password() -> Result<()> {
+pub(crate) fn an_agent_is_sent_grants_and_never_a_password() -> Result<()> {
     run(&[r#"mkdir -p 1/etc/mesoraft 2/etc/mesoraft; echo ops hunter2 > ops
         echo MESOS_CREDENTIALS=$PWD/ops > 1/etc/mesoraft/master
-        on 1 init --agent=false; on 2 join $(token agent)
-        token operator ops --dir=unused
+        on 1 init --agent=false; on 2 join $(token agent); age
+        # A password from the file has only the rights that the ACLs give it.
+        cp $CARGO_MANIFEST_DIR/../tools/packaging/etc/acls.json 1/etc/mesoraft/master.acls.json
+        kill -HUP $(pid 1 master); eventually "code 1:5050/flags -u ops:hunter2 | grep 200"
         start_task
         # The agent knows no password, so these work only with grants.
         for flag in '' --credential=ops; do
@@ -125,10 +127,10 @@ fn an_agent_is_sent_grants_and_never_a_password() -> Result<()> {
 }
 
 #[test]
-fn a_revoked_machine_or_principal_is_cut_off_and_stays_out_after_a_failover() -> Result<()> {
+pub(crate) fn a_revoked_machine_or_principal_is_cut_off_and_stays_out_after_a_failover() -> Result<()> {
     run(&[
         FULL_CLUSTER,
-        r#"start_task
+        r#"age; start_task
         token operator alice --dir=alice
         https $(leader 1):5050/api/v1 -N -u $(login alice) -H Content-Type:application/json -d '{"type":"SUBSCRIBE"}' > events & events=$!
         as alice tasks exec web -- sh -c 'echo inside; sleep 1000' > session & session=$!
@@ -160,9 +162,9 @@ fn a_revoked_machine_or_principal_is_cut_off_and_stays_out_after_a_failover() ->
 }
 
 #[test]
-fn a_gone_agent_kills_its_tasks_and_does_not_return() -> Result<()> {
+pub(crate) fn a_gone_agent_kills_its_tasks_and_does_not_return() -> Result<()> {
     run(&[
-        r#"on 1 init --agent=false; token agent > agent.token; on 2 join --token_file=agent.token
+        r#"on 1 init --agent=false; token agent > agent.token; on 2 join --token_file=agent.token; age
         start_task
         stop 2 agent
         mesoraft agents gone $NET.2 --yes

@@ -4,7 +4,7 @@ use std::path::Path;
 use std::process::Command;
 
 use anyhow::{Result, ensure};
-use cluster_tests::releases::previous_binary;
+use cluster_tests::releases::binary_of_0_6;
 use cluster_tests::site::Site;
 
 /// A master that is configured by hand, with certificates from `mesoraft certs`.
@@ -47,10 +47,7 @@ fn run(parts: &[&str]) -> Result<()> {
 
 /// Runs 0.6.0 until [`UPGRADE`].
 fn previous_release() -> Result<String> {
-    Ok(format!(
-        "CURRENT=$(readlink bin/mesoraft); ln -sf {} bin/mesoraft",
-        previous_binary()?.display()
-    ))
+    Ok(format!("ln -sf {} bin/mesoraft", binary_of_0_6()?.display()))
 }
 
 #[test]

@@ -150,7 +150,7 @@ fn no_other_host_speaks_for_a_driver_and_status_names_what_stays_open() -> Resul
     network::enter_own("192.0.2.1")?;
     let builder = Cluster::builder().masters(1).detection();
     let mut cluster = secured(builder.master_flag("--advertise_ip=127.0.0.1"))?;
-    cluster.masters[0].set_flag("ip", "0.0.0.0");
+    cluster.masters[0].open_at("0.0.0.0");
     cluster.restart_master(0)?;
     cluster.wait_for_agents(1)?;
     let credential = format!("--credential={}", credential_file(&cluster).display());

@@ -4,6 +4,7 @@ mod cross_origin;
 mod executors;
 mod forgery;
 mod messages;
+mod open_ports;
 
 use std::fs::Permissions;
 use std::os::unix::fs::PermissionsExt;

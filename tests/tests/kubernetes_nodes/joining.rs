@@ -69,7 +69,7 @@ pub(crate) fn attributes_choose_the_agents(fleet: &Fleet) -> Result<()> {
     for (pool, port) in [("batch", 6051), ("web", 6052)] {
         let flags = format!(
             "agent --master=10.213.0.1:5050 --ip={HOST} --port={port} --hostname={pool}-1 --attributes=pool:{pool} \
-             --work_dir={folder}/{pool}"
+             --work_dir={folder}/{pool} --insecure"
         );
         agents.push(fleet.spawn(pool, Command::new(binary()?).args(flags.split(' ')))?);
         eventually_says(&format!("{pool}-1"), || mesoraft("agents list"))?;

@@ -10,6 +10,7 @@ mod node_ports;
 mod pod_tasks;
 mod poor_hosts;
 mod sharing;
+mod strangers;
 mod under_fire;
 mod virtual_machine;
 mod workloads;

@@ -132,17 +132,20 @@ fn move_all(site: &mut Site) -> Result<()> {
 }
 
 fn start_master(site: &mut Site, number: usize, flags: &str) -> Result<()> {
-    let command =
-        format!("mesoraft master --node_id={number} --ip=10.0.0.{number} --work_dir=/var/lib/mesoraft {flags}");
+    let command = format!(
+        "mesoraft master --node_id={number} --ip=10.0.0.{number} --work_dir=/var/lib/mesoraft --insecure {flags}"
+    );
     site.start(&format!("m{number}"), &command)
 }
 
 fn single_master(ip: &str, flags: &str) -> String {
-    format!("mesoraft master --node_id=1 --ip={ip} --initial_cluster=1={ip}:5150 --work_dir=/var/lib/mesoraft {flags}")
+    format!(
+        "mesoraft master --node_id=1 --ip={ip} --initial_cluster=1={ip}:5150 --work_dir=/var/lib/mesoraft --insecure {flags}"
+    )
 }
 
 fn agent(ip: &str, flags: &str) -> String {
-    format!("mesoraft agent --ip={ip} --work_dir=/var/lib/agent --resources='cpus:2;mem:512' {flags}")
+    format!("mesoraft agent --ip={ip} --work_dir=/var/lib/agent --resources='cpus:2;mem:512' --insecure {flags}")
 }
 
 fn wait_for_voter(site: &Site, mesoraft: &str, number: usize) -> Result<String> {
@@ -232,7 +235,7 @@ fn agents_frameworks_and_managers_follow_their_cluster_to_new_masters() -> Resul
         site.start("web-7", &agent("10.0.1.1", &masters))?;
         site.run("umask 077; head -c 32 /dev/urandom | base64 > key")?;
         let manager = format!(
-            "mesoraft kubernetes manager {masters} --secrets_key=key --work_dir=/var/lib/manager --ip=10.0.2.1"
+            "mesoraft kubernetes manager {masters} --secrets_key=key --work_dir=/var/lib/manager --ip=10.0.2.1 --insecure"
         );
         site.start("manager", &manager)?;
         start_service(site, &format!("env MESOS_MASTER={MASTER_LIST} mesoraft"))?;

@@ -13,7 +13,7 @@ use crate::procedures::site::{self, AGENTS, Kept, MASTER_LIST, MASTERS, Site};
 const PAGE: &str = "migrating-from-mesos.md";
 const OLD: &str = "10.0.9.1:5050";
 const OLD_MASTER: &str =
-    "mesoraft master --node_id=1 --ip=10.0.9.1 --initial_cluster=1=10.0.9.1:5150 --work_dir=/var/lib/mesos";
+    "mesoraft master --node_id=1 --ip=10.0.9.1 --initial_cluster=1=10.0.9.1:5150 --work_dir=/var/lib/mesos --insecure";
 
 #[test]
 #[ignore = "needs root, ip, curl and jq"]

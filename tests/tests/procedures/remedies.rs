@@ -127,6 +127,9 @@ fn root_has_a_revoked_identity(site: &Site) -> Result<()> {
 fn each_remedy_works() -> Result<()> {
     site::run(Test::Remedies, |site| {
         site.set("m1", "master", "MESOS_ZK_PORT=2181\nMESOS_ZK_STORE=true")?;
+        for host in site::MASTERS {
+            site.set(host, "master", "MESOS_INSECURE=true")?;
+        }
         site.install()?;
         let marathon = site.framework("marathon")?;
         marathon.launch("service", "web-7")?;

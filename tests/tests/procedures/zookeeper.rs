@@ -18,7 +18,7 @@ use crate::procedures::site::{self, AGENTS, Kept, MASTER_LIST, Site};
 const PAGE: &str = "zookeeper-store.md";
 /// On loopback, where [`Session`] looks for it, and at the test's own address, which is zk1 and zk2.
 const ENSEMBLE: &str = "master --node_id=1 --initial_cluster=1=127.0.0.1:5150 --ip=0.0.0.0 --advertise_ip=127.0.0.1 \
-                        --zk_port=2181 --zk_store";
+                        --zk_port=2181 --zk_store --insecure";
 
 #[test]
 #[ignore = "needs root, ip, jq and Python"]

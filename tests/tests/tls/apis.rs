@@ -138,7 +138,7 @@ fn a_master_that_others_can_reach_warns_until_it_is_closed() -> Result<()> {
     ensure!(!says(&cluster, &["status"], 0, "healthy")?.contains("warning"));
     says(&cluster, &["status", &operator], 3, "does not speak TLS")?;
 
-    cluster.masters[0].set_flag("ip", "0.0.0.0");
+    cluster.masters[0].open_at("0.0.0.0");
     cluster.masters[0].set_flag("advertise_ip", "127.0.0.1");
     cluster.restart_master(0)?;
     for expected in [

@@ -39,11 +39,14 @@ serves
 # A playbook repeats its commands with the new binary.
 on 1 init
 on 2 join --agent=false "$masters"
-for default in BACKUP_DIR CONTAINERIZERS ISOLATION ROOM_FOR_MASTER; do absent "MESOS_$default" ./?/etc/mesoraft; done
 on 4 join "$agents"
 mesoraft identities renew --tls_dir=shop
 for n in 1 2 3; do versions $n ".cluster == $held"; done
 
+for file in 4/etc/mesoraft/*.installed; do
+  cat "$file" "${file%.installed}" >merged
+  cp merged "${file%.installed}"
+done
 roll_out "$old" 1 4
 serves
 on 5 join "$agents"

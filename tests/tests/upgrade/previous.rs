@@ -14,8 +14,8 @@ use cluster_tests::zookeeper::{self, Session};
 
 use super::{check_same_state, raft_status, set_weight, version, wait_for_survey};
 
-const RELEASE: &str = "0.6.0";
-const CLUSTER_VERSION: u64 = 16;
+const RELEASE: &str = "0.7.0";
+const CLUSTER_VERSION: u64 = 20;
 
 /// Retries a command of the new release until it succeeds.
 fn mesoraft(arguments: &[&str]) -> Result<String> {

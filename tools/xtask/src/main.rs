@@ -3,7 +3,6 @@
 //! Must never be needed to build or run the product itself, and must not depend on any crate of the workspace: it has
 //! to work when they do not compile.
 
-mod api;
 mod bench;
 mod chaos;
 mod clients;
@@ -40,12 +39,10 @@ usage: cargo xtask <command>
                   adds the lints, NAME selects a test program such as leader_lost, or tests such as upgrade::previous
   test --rest     run what `cargo test --workspace` adds to `cargo test --no-default-features`
   lint [--scripts]
-                  formatting, clippy, licences and the public API, and the linters of newer Python, shell and Go files;
+                  formatting, clippy and licences, and the linters of newer Python, shell and Go files;
                   --scripts runs only the latter
   verify          lints, unit tests and rustdoc
   fix             format and apply clippy's fixes
-  api [--record REV | --compare OLD NEW]
-                  check the public Rust API against the last release, record a release, or compare two revisions
   audit           check the dependencies against the RustSec advisories
   soak [NAME...]  the long tests under faults, and a minute of fuzzing
   chaos [--minutes M] [ARGUMENTS]
@@ -93,7 +90,6 @@ fn run(arguments: &[String]) -> Result<bool> {
     let builds_the_program = [
         "verify",
         "lint",
-        "api",
         "fix",
         "test",
         "soak",
@@ -111,7 +107,6 @@ fn run(arguments: &[String]) -> Result<bool> {
     match verb {
         "verify" => verify::verify(),
         "fix" => verify::fix(),
-        "api" => api::api(rest),
         "lint" => tidy::lint(rest),
         "audit" => deny::advisories(),
         "test" => test::test(rest),

@@ -7,7 +7,7 @@ use anyhow::Result;
 
 use crate::clients::{apache, node, singularity, toil, zookeeper};
 use crate::packages::{self, Need};
-use crate::revision::{PREVIOUS, RELEASE_0_5};
+use crate::revision::{PREVIOUS, RELEASE_0_5, RELEASE_0_6};
 use crate::{clients, kube, mesos_go};
 
 /// Prefixes of test names. One that starts with `!` is an exception.
@@ -43,11 +43,13 @@ const PROGRAMS: &[(&str, Install, Tests)] = &[
         || PREVIOUS.binary(),
         &[
             "upgrade::previous::",
+            "histories::",
             "identities::",
             "procedures::masters::",
             "cluster::chaos::a_secured_cluster_of_two_",
         ],
     ),
+    (RELEASE_0_6.variable, || RELEASE_0_6.binary(), &["identities::"]),
     (
         RELEASE_0_5.variable,
         || RELEASE_0_5.binary(),
@@ -64,8 +66,8 @@ const PROGRAMS: &[(&str, Install, Tests)] = &[
         &["kubernetes_clusters::runbook::", "kubernetes_clusters::worst_day::"],
     ),
     (
-        PREVIOUS.variable,
-        || PREVIOUS.binary_with_kubernetes(),
+        RELEASE_0_6.variable,
+        || RELEASE_0_6.binary_with_kubernetes(),
         &["kubernetes_clusters::installed::soak_"],
     ),
     (

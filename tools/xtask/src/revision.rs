@@ -17,11 +17,18 @@ pub(crate) struct Release {
     directory: &'static str,
 }
 
-/// The last release, 0.6.0.
+/// The last release, 0.7.0.
 pub(crate) const PREVIOUS: Release = Release {
-    commit: "e640d85",
+    commit: "0e515520",
     variable: "MESORAFT_PREVIOUS_BIN",
     directory: "previous",
+};
+
+/// The last one whose installations have no backups, and whose identities follow from their TLS keys.
+pub(crate) const RELEASE_0_6: Release = Release {
+    commit: "e640d85",
+    variable: "MESORAFT_0_6_BIN",
+    directory: "0.6.0",
 };
 
 /// The last one without identities, records of an agent's machine, and etcd members that can move.
@@ -39,7 +46,7 @@ pub(crate) fn commit(revision: &str) -> Result<String> {
 }
 
 /// Extracts a commit, unless that has been done, and returns its directory.
-pub(crate) fn export(commit: &str) -> Result<PathBuf> {
+fn export(commit: &str) -> Result<PathBuf> {
     let sources = shell::target().join("revisions").join(commit);
     if !sources.exists() {
         let (archive, partial) = (sources.with_extension("tar"), sources.with_extension("partial"));

@@ -44,7 +44,7 @@ const SHARDS: [&[&str]; 8] = [
         "singularity::",
         "zookeeper_clients::",
     ],
-    &["procedures::"],
+    &["histories::", "procedures::"],
 ];
 
 #[derive(Clone, Copy, Debug, PartialEq)]

@@ -36,8 +36,9 @@ const ZOOKEEPER: &str = "zookeeper_clients";
 const MARATHON: &str = "relays::marathon";
 /// The test program that takes longest.
 const LONGEST: &str = "kubernetes_nodes";
-/// The program whose tests wait for slow links and disks, and so run several at a time. Their masters keep two cores busy, so it runs alone.
-const MOSTLY_WAITING: &str = "availability";
+/// The programs whose tests wait for slow links, disks and timeouts, and so run several at a time. Their masters keep two cores
+/// busy, so they run alone.
+const MOSTLY_WAITING: [&str; 2] = ["availability", "histories"];
 /// These run alone too: three control planes need both cores, and other programs would add to the wake-ups that a write is charged with.
 const EXCLUSIVE: [&str; 2] = ["kubernetes_clusters", "write_cost"];
 /// The other test programs that keep a machine busy, the longest first. Beside two of them, masters with their own election timers hardly
@@ -321,7 +322,9 @@ fn all_programs() -> Result<Vec<Program>> {
 fn run_programs(programs: Vec<Program>, conditions: Conditions, tally: &mut Tally) -> Result<bool> {
     let is_exclusive = |program: &Program| EXCLUSIVE.iter().any(|name| program.is_named(name));
     let (exclusive, programs): (Vec<_>, Vec<_>) = programs.into_iter().partition(is_exclusive);
-    let (alone, mut others): (Vec<_>, Vec<_>) = programs.into_iter().partition(|it| it.is_named(MOSTLY_WAITING));
+    let (alone, mut others): (Vec<_>, Vec<_>) = programs
+        .into_iter()
+        .partition(|it| MOSTLY_WAITING.iter().any(|name| it.is_named(name)));
     // The longest begins first, so that nobody waits for it at the end; then the light ones, then the heavy ones.
     others.sort_by_key(|program| {
         let heavy = HEAVY.iter().position(|name| program.is_named(name));
@@ -335,6 +338,7 @@ fn run_programs(programs: Vec<Program>, conditions: Conditions, tally: &mut Tall
     Ok(programs::run(
         alone,
         &Conditions {
+            at_once: 1,
             threads: 6,
             ..conditions
         },

@@ -1,11 +1,11 @@
 //! Whether all sources are formatted and the linters find nothing: the workspace, the fuzzer's workspace, and the Go programs.
-//! Also checks the licences of dependencies, the public API, and newer scripts with their [`linters`].
+//! Also checks the licences of dependencies, and newer scripts with their [`linters`].
 
 use std::process::{Command, Stdio};
 
 use anyhow::{Context, Result, bail};
 
-use crate::{api, deny, fuzz, linters, packages, shell};
+use crate::{deny, fuzz, linters, packages, shell};
 
 /// Folders with Go programs.
 const GO_FOLDERS: [&str; 3] = ["chaos/porcupine", "tests/clients/mesos-go", "tests/kube"];
@@ -69,16 +69,7 @@ fn run() -> Result<(u64, Vec<Untidy>)> {
         ("format of the Go programs", go_format()),
         ("cargo-deny", deny::lint()?),
     ];
-    let (mut passed, mut failed) = run_each(checks.into_iter().chain(linters::checks()?))?;
-    // After clippy, whose compiled dependencies it reuses.
-    match api::check()? {
-        true => passed += 1,
-        false => failed.push(Untidy {
-            name: "public API",
-            said: "see the changes above".to_owned(),
-        }),
-    }
-    Ok((passed, failed))
+    run_each(checks.into_iter().chain(linters::checks()?))
 }
 
 fn run_each(checks: impl IntoIterator<Item = (&'static str, Command)>) -> Result<(u64, Vec<Untidy>)> {

@@ -9,6 +9,17 @@ use crate::spec::FetcherSpec;
 const CURL: &str = "curl -q --fail --silent --show-error --location --globoff --proto-redir =http,https,ftp,ftps \
                     --connect-timeout 30 --speed-limit 1 --speed-time";
 
+/// Runs its arguments with the variable [`INPUT`] as their standard input.
+const WITH_INPUT: &str = "exec \"$@\" <<END\n$FETCHER_INPUT\nEND";
+const INPUT: &str = "FETCHER_INPUT";
+
+/// A tool that reads a source.
+pub(super) struct Download {
+    pub(super) arguments: Vec<String>,
+    /// For what may hold a password. Unlike the arguments, other users cannot read it.
+    pub(super) variable: Option<(String, String)>,
+}
+
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Source {
     Local(String),
@@ -60,15 +71,28 @@ impl Source {
     }
 
     /// The command that writes the content to `target`, or to its standard output.
-    pub(super) fn command(&self, target: Option<&str>, fetcher: &FetcherSpec) -> Vec<String> {
-        let owned = |words: &[&str]| words.iter().map(|word| (*word).to_owned()).collect();
+    pub(super) fn command(&self, target: Option<&str>, fetcher: &FetcherSpec) -> Download {
+        let owned = |words: &[&str]| Download {
+            arguments: words.iter().map(|word| (*word).to_owned()).collect(),
+            variable: None,
+        };
         match (self, target) {
             (Source::Local(path), Some(target)) => owned(&["cp", "-L", path, target]),
             (Source::Local(path), None) => owned(&["cat", path]),
             (Source::Curl(uri), _) => {
+                let quoted = |text: &str| text.replace('\\', "\\\\").replace('"', "\\\"").replace('\n', "\\n");
+                // The file's name includes the query, which may be a signature.
+                let config = format!(
+                    "url = \"{}\"\noutput = \"{}\"",
+                    quoted(uri),
+                    quoted(target.unwrap_or("-"))
+                );
                 let stall = fetcher.stall_seconds.to_string();
-                let rest = [&stall, "--output", target.unwrap_or("-"), "--url", uri];
-                CURL.split(' ').chain(rest).map(str::to_owned).collect()
+                let words = ["sh", "-c", WITH_INPUT, "sh"].into_iter().chain(CURL.split(' '));
+                Download {
+                    variable: Some((INPUT.to_owned(), config)),
+                    ..owned(&Vec::from_iter(words.chain([&stall, "--config", "-"])))
+                }
             }
             (Source::Hadoop { client, uri }, Some(target)) => {
                 owned(&[&client.to_string_lossy(), "fs", "-copyToLocal", uri, target])
@@ -124,6 +148,26 @@ mod tests {
         ] {
             assert_eq!(Source::Curl(uri.into()).file_name(), name);
         }
+    }
+
+    #[test]
+    fn curl_gets_a_password_outside_its_arguments() {
+        let folder = tempfile::tempdir().unwrap();
+        let (source, target) = (folder.path().join("pa$$word`"), folder.path().join("a \"b\"\\\nEND\n"));
+        std::fs::write(&source, "content").unwrap();
+        let download =
+            Source::Curl(format!("file://{}", source.display())).command(target.to_str(), &FetcherSpec::default());
+        assert!(!download.arguments.concat().contains("word"));
+        let mut command = std::process::Command::new(&download.arguments[0]);
+        assert!(
+            command
+                .args(&download.arguments[1..])
+                .envs(download.variable)
+                .status()
+                .unwrap()
+                .success()
+        );
+        assert_eq!(std::fs::read(target).unwrap(), b"content");
     }
 
     #[test]

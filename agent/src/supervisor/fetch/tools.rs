@@ -10,6 +10,7 @@ use std::time::Duration;
 use nix::unistd::Pid;
 
 use super::CANCELLED;
+use super::source::Download;
 use crate::spec::{ProcessSpec, names};
 use crate::supervisor::launcher::{self, Outputs, Surroundings};
 use crate::supervisor::run::kill_hard;
@@ -44,11 +45,11 @@ impl<'a> Tools<'a> {
     }
 
     /// Runs a tool that reads a source, which may take the user's supplementary groups and the agent's proxy settings.
-    pub(super) fn download(&self, arguments: Vec<String>, stdout: Stdio) -> Result<(), String> {
+    pub(super) fn download(&self, Download { arguments, variable }: Download, stdout: Stdio) -> Result<(), String> {
         let spec = ProcessSpec {
             value: arguments.first().cloned(),
             arguments,
-            environment: environment().collect(),
+            environment: environment().chain(variable).collect(),
             user: self.identity.and(self.spec.user.clone()),
             sandbox: self.spec.sandbox.clone(),
             ..ProcessSpec::default()

@@ -116,14 +116,15 @@ impl Backups {
         let prefix = format!("simulated-backup-{}-", std::process::id());
         let mut file = tempfile::NamedTempFile::with_prefix(prefix).map_err(harness)?;
         file.write_all(&content).map_err(harness)?;
-        let state = InitialState::read_in_parts(file.path(), content.len() / PARTS).map_err(|error| {
-            // The name differs between two runs of a seed.
-            let error = error
-                .to_string()
-                .replace(&*file.path().to_string_lossy(), "of the backup");
-            self.defect.send_replace(Some(error.clone()));
-            FleetError::Refused(error)
-        })?;
+        let state =
+            InitialState::read_in_parts(file.path(), &Default::default(), content.len() / PARTS).map_err(|error| {
+                // The name differs between two runs of a seed.
+                let error = error
+                    .to_string()
+                    .replace(&*file.path().to_string_lossy(), "of the backup");
+                self.defect.send_replace(Some(error.clone()));
+                FleetError::Refused(error)
+            })?;
         self.last.send_replace(Some((Arc::new(state), began)));
         Ok(())
     }

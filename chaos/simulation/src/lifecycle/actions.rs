@@ -69,10 +69,6 @@ impl Run {
                 Err(failure) if failure.is_of_disk => {
                     self.counters.add(&format!("{COUNTERS}agent/interrupted-commit"), 1)
                 }
-                // The exit breaks the link, so the leader does not take this agent for the former one.
-                Err(failure) if failure.is_of_predecessor => {
-                    self.counters.add(&format!("{COUNTERS}agent/foreign-id"), 1)
-                }
                 Err(failure) => {
                     let what = format!("the agent of {} failed: {}", machine.name, failure.text);
                     self.oracle.violated("agent-lives", what);
@@ -190,7 +186,6 @@ impl Run {
         }
         if action == MachineAction::Reinstall {
             machine.simulated.wipe();
-            machine.state().was_reinstalled = true;
         }
         true
     }

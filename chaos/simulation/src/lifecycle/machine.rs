@@ -37,8 +37,6 @@ pub(super) struct Failure {
     pub(super) text: String,
     /// The work directory failed, as it does when it is full or the agent is killed in a commit.
     pub(super) is_of_disk: bool,
-    /// The leader has responded to a delayed registration of the agent that this machine had before its reinstallation.
-    pub(super) is_of_predecessor: bool,
 }
 
 #[derive(Debug)]
@@ -48,7 +46,6 @@ pub(super) struct State {
     pub(super) detects_disk: bool,
     /// Its links are cut, as after a power failure.
     pub(super) is_off: bool,
-    pub(super) was_reinstalled: bool,
     /// The task of every process that has started.
     pub(super) starts: Vec<String>,
     pub(super) stop: Arc<Notify>,
@@ -82,7 +79,6 @@ impl AgentMachine {
             added_cpus: 0,
             detects_disk: false,
             is_off: false,
-            was_reinstalled: false,
             starts: Vec::new(),
             stop: Arc::default(),
             leave: Arc::default(),
@@ -120,7 +116,6 @@ impl AgentMachine {
     pub(crate) async fn software(self) {
         let result = self.run_agent().await.map_err(|error| Failure {
             is_of_disk: matches!(error, AgentError::Store(_)),
-            is_of_predecessor: matches!(error, AgentError::ForeignId { .. }) && self.state().was_reinstalled,
             text: format!("{:#}", anyhow::Error::new(error)),
         });
         self.state().agent = AgentState::Exited(result);

@@ -122,8 +122,10 @@ async fn accept(
     local: SocketAddr,
     upstream: SocketAddr,
 ) {
+    // The upstream takes all clients of the proxy for this process's user.
+    let gate = seams::Gate::default();
     loop {
-        match listener.accept().await {
+        match gate.accept(&listener).await {
             Ok((inbound, peer)) => {
                 let from = switchboard.identities.who(peer, local);
                 seams::spawn(connection(Arc::clone(&switchboard), inbound, from, host, upstream));

@@ -4,6 +4,7 @@
 mod inventory;
 mod offers;
 mod readiness;
+mod transport;
 
 use std::collections::BTreeMap;
 use std::fs::Permissions;
@@ -29,6 +30,15 @@ pub(super) const AUTHENTICATION_FLAGS: [&str; 5] = [
     "authenticate_http_frameworks",
     "authenticate_http_readonly",
     "authenticate_http_readwrite",
+];
+
+/// With which Apache's masters load code that can refuse requests, and the values that load none.
+pub(super) const MODULE_FLAGS: [(&str, &str); 5] = [
+    ("authenticators", "crammd5"),
+    ("authorizers", "local"),
+    ("hooks", ""),
+    ("http_authenticators", "basic"),
+    ("http_framework_authenticators", "basic"),
 ];
 
 /// Flags of `import`.
@@ -128,6 +138,19 @@ async fn read(args: &Args) -> anyhow::Result<Response> {
     let mut state = ask_with_offer_rules(&operator)
         .await
         .with_context(|| format!("cannot read {}", args.from))?;
+    if let Some(answer) = &mut state.get_flags {
+        let requirement = transport::requirement(&args.credential, &operator).await?;
+        let seams = args.credential.for_masters(args.from.parse()?)?.seams();
+        let checks_addresses = transport::checks_peer_addresses(&operator, seams).await;
+        let found = [
+            ("former_requirement", requirement.name().to_owned()),
+            ("require_peer_address_ip_match", checks_addresses.to_string()),
+        ];
+        answer.flags.extend(found.map(|(name, value)| Flag {
+            name: name.to_owned(),
+            value: Some(value),
+        }));
+    }
     let Some(agents) = &mut state.get_agents else {
         return Ok(state);
     };
@@ -191,7 +214,14 @@ fn kept_flag(flag: Flag) -> Option<Flag> {
         name => name,
     };
     let value = match name {
-        "acls" | "credentials" if !flag.value().is_empty() => None,
+        "acls" | "credentials" | "firewall_rules" | "rate_limits" if !flag.value().is_empty() => None,
+        "roles" | "root_submissions" => flag.value,
+        _ if MODULE_FLAGS
+            .iter()
+            .any(|it| it.0 == name && !["", it.1].contains(&flag.value())) =>
+        {
+            flag.value
+        }
         _ if name == "cluster" || AUTHENTICATION_FLAGS.contains(&name) || offers::FLAGS.contains(&name) => flag.value,
         _ => return None,
     };

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
+use std::sync::Arc;
 
 use anyhow::{Context, Result, ensure};
 use clap::builder::BoolishValueParser;
@@ -21,6 +22,7 @@ use user_file::Kind;
 use super::members_file;
 use crate::backup_flags::BackupFlags;
 use crate::commands::{has_port, run_member};
+use crate::exposure::{ExposureFlags, OpenPorts};
 use crate::flags::Declaration;
 use crate::hangup::Hangups;
 use crate::logging::LogFlags;
@@ -97,6 +99,9 @@ pub(super) struct ManagerFlags {
     /// control planes' agents, and must be the same on all managers
     #[arg(long, setting = "DIR", help_heading = HEADING)]
     framework_tls_dir: Option<PathBuf>,
+
+    #[command(flatten)]
+    exposure: ExposureFlags,
 
     #[command(flatten)]
     backups: BackupFlags,
@@ -210,7 +215,7 @@ impl ManagerFlags {
         }
     }
 
-    fn config(self, tls: Option<Settings>) -> Result<Config> {
+    fn config(self, tls: Option<Settings>, open: OpenPorts) -> Result<Config> {
         let advertised = self.advertise_ip.unwrap_or(self.ip);
         ensure!(!advertised.is_unspecified(), "--ip=0.0.0.0 needs --advertise_ip");
         let is_local =
@@ -234,7 +239,8 @@ impl ManagerFlags {
             self.framework(tls.as_ref())?
         };
         let store = self.store();
-        let seams = tls_flags::secured(Seams::real(), tls)?;
+        let seams = Seams::real().with_network(Arc::new(self.exposure.network(open)));
+        let seams = tls_flags::secured(seams, tls)?;
         Ok(Config {
             store,
             store_network: if self.zk_tls {
@@ -263,6 +269,17 @@ impl ManagerFlags {
 
 /// Runs until it is stopped.
 pub(super) fn main(flags: ManagerFlags, warnings: &[String]) -> Result<ExitCode> {
+    let tls = flags.tls.settings(flags.master.asks_for_tls())?;
+    let (verifies_clients, mut open) = (tls_flags::is_mutual(tls.as_ref()), OpenPorts::default());
+    open.require(
+        [flags.port],
+        [("credential", flags.credential.is_some() || verifies_clients)],
+    );
+    open.host_names.extend(flags.advertise_host.clone());
+    flags.exposure.check("manager", flags.ip, &open)?;
+    if flags.exposure.is_check {
+        return Ok(ExitCode::SUCCESS);
+    }
     run_member(&flags.log.clone(), &[], || {
         warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
         flags
@@ -271,19 +288,21 @@ pub(super) fn main(flags: ManagerFlags, warnings: &[String]) -> Result<ExitCode>
             .identity()
             .map(|it| it.keep_current(None))
             .transpose()?;
-        let tls = flags.tls.settings(flags.master.asks_for_tls())?;
-        let verifies_clients = tls
-            .as_ref()
-            .is_some_and(|tls| tls.require_client_cert && !tls.support_downgrade);
         let backups = flags.backups.settings();
         let backups = backups
             .map(|it| BackupSchedule::new(it.directory, it.interval, it.kept))
             .transpose()?;
-        Ok(serve(flags.config(tls)?, verifies_clients, backups))
+        let is_insecure = flags.exposure.insecure;
+        Ok(serve(flags.config(tls, open)?, verifies_clients, is_insecure, backups))
     })
 }
 
-async fn serve(config: Config, verifies_clients: bool, backups: Option<BackupSchedule>) -> Result<ExitCode> {
+async fn serve(
+    config: Config,
+    verifies_clients: bool,
+    is_insecure: bool,
+    backups: Option<BackupSchedule>,
+) -> Result<ExitCode> {
     let mut signals = StopSignals::catch()?;
     // The manager keeps its credential for as long as it runs.
     Hangups::catch()?.handle(|| Ok(()));
@@ -291,7 +310,7 @@ async fn serve(config: Config, verifies_clients: bool, backups: Option<BackupSch
     let service = Service::start(config).await?;
     members_file::keep(&masters, service.work_dir().join("members"));
     seams::spawn(members_file::follow(masters));
-    let server = kubernetes_manager::serve(service.clone(), verifies_clients).await?;
+    let server = kubernetes_manager::serve(service.clone(), verifies_clients, is_insecure).await?;
     tracing::info!(address = %server.local_addr(), "the Kubernetes manager is listening");
     crate::systemd::notify_ready();
     if let Some((schedule, service)) = backups.map(|schedule| (schedule, service.clone())) {

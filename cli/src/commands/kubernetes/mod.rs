@@ -165,6 +165,11 @@ pub(crate) struct Args {
     #[arg(long = "unknown_limit", value_name = "DURATION", default_value = "10mins")]
     unknown_limit: MesosDuration,
 
+    /// Let every user of this host use the loopback ports, which have no authentication: the scheduler extender, the status
+    /// port, and the kubelet API without --kubelet_client_ca
+    #[arg(long, switch = false)]
+    insecure: bool,
+
     #[command(flatten)]
     log: LogFlags,
 
@@ -219,6 +224,7 @@ pub(crate) fn main(args: Args, warnings: &[String]) -> anyhow::Result<ExitCode> 
             client_ca: args.kubelet_client_ca,
         },
         status: SocketAddr::new(args.ip, args.status_port),
+        gate: (!args.insecure).then(Default::default),
         ..Config::new(masters, SocketAddr::new(args.ip, args.port.unwrap_or(port)))
     };
     super::run_to_end(async {

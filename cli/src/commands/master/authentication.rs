@@ -55,6 +55,17 @@ pub(super) struct AuthenticationFlags {
 }
 
 impl AuthenticationFlags {
+    /// The flags that close the HTTP port together, and whether each is set.
+    pub(super) fn switches(&self) -> [(&'static str, bool); 5] {
+        [
+            ("authenticate_agents", self.authenticate_agents),
+            ("authenticate_frameworks", self.authenticate_frameworks),
+            ("authenticate_http_frameworks", self.authenticate_http_frameworks),
+            ("authenticate_http_readonly", self.authenticate_http_readonly),
+            ("authenticate_http_readwrite", self.authenticate_http_readwrite),
+        ]
+    }
+
     /// Puts the flags into `config`.
     ///
     /// Errors: a way to prove principals that is not built in; there are no modules.

@@ -8,9 +8,10 @@ use anyhow::{Context, ensure};
 use master_server::health::{CertificateSource, Certificates, Port};
 use master_server::{Encryption, MasterConfig, Protection};
 use seams::{Network, Seams};
-use tls::{Purpose, Settings, TlsNetwork};
+use tls::{Purpose, Requirement, Settings, TlsNetwork};
 
 use crate::flags::Declaration;
+use crate::identity::IdentityDir;
 use crate::identity::issuer::{Issuer, is_of_manager, with_remedy};
 use crate::identity::owner::DataDir;
 use crate::tls_flags::{self, HEADING, RaftTlsFlags, ServerTlsFlags};
@@ -28,6 +29,15 @@ pub(super) struct EncryptionFlags {
     /// certificates to anyone besides masters and operators
     #[arg(long, setting = "NAMES", value_delimiter = ',', help_heading = HEADING)]
     raft_allowed_names: Vec<String>,
+
+    /// What the masters from which `init --import` has taken over required: none, tls, certificate, or host_certificate (one
+    /// for the client's host). Only passwords that this cluster has issued need no such certificate
+    #[arg(long, setting = "REQUIREMENT", default_value = "none", help_heading = HEADING)]
+    former_requirement: Requirement,
+
+    /// The CA certificates that those masters trusted (PEM)
+    #[arg(long, setting = "FILE", help_heading = HEADING)]
+    former_ca_file: Option<PathBuf>,
 
     /// The network of [`EncryptionFlags::mutual_tls`]. Its clients are reported with those of the HTTP port.
     #[arg(skip)]
@@ -70,6 +80,19 @@ impl EncryptionFlags {
         join
     }
 
+    /// Whether the HTTP port and the Raft port admit only clients with a trusted certificate.
+    pub(super) fn are_mutual(&self) -> anyhow::Result<[bool; 2]> {
+        let ports = [
+            self.api.settings(false)?,
+            self.raft.clone().settings(self.api.folder())?,
+        ];
+        Ok(ports.map(|it| tls_flags::is_mutual(it.as_ref())))
+    }
+
+    pub(super) fn identity(&self) -> Option<IdentityDir> {
+        self.api.folder().identity()
+    }
+
     /// The TLS of the HTTP port, with mandatory client certificates.
     pub(super) fn mutual_tls(&self) -> anyhow::Result<Arc<dyn Network>> {
         // The system's authorities would admit anybody.
@@ -82,8 +105,8 @@ impl EncryptionFlags {
             handshake_threads: std::thread::available_parallelism().ok(),
             ..settings.context("--zk_require_client_cert needs TLS with a CA: set --tls_dir or --ssl_ca_file")?
         };
-        let network =
-            TlsNetwork::new(crate::patient_network::seams().network, settings).context("cannot set up TLS")?;
+        let network = TlsNetwork::new(crate::patient_network::seams(Default::default()).network, settings)
+            .context("cannot set up TLS")?;
         Ok(self.mutual.get_or_init(|| Arc::new(network)).clone())
     }
 
@@ -97,8 +120,21 @@ impl EncryptionFlags {
         secrets_key: Option<PathBuf>,
     ) -> anyhow::Result<(Seams, CertificateSource)> {
         config.has_identity = self.api.folder().identity().is_some_and(|it| it.has_identity());
+        let former = self.former_requirement;
+        config.former_requirement = (former != Requirement::None).then(|| former.name());
+        ensure!(
+            config.has_identity || former == Requirement::None,
+            "--former_requirement needs a master from `mesoraft init` or `mesoraft join`; use --ssl_require_client_cert"
+        );
+        ensure!(
+            former < Requirement::Certificate || self.former_ca_file.is_some(),
+            "--former_requirement={} needs --former_ca_file",
+            former.name()
+        );
         let local = config.relay.as_ref().and_then(|it| it.local.as_ref());
         let api = self.api.settings(false)?.map(|settings| Settings {
+            former_requirement: former,
+            former_ca_file: self.former_ca_file.clone(),
             plain_from: local.map(|it| it.addresses.clone()).unwrap_or_default(),
             handshake_threads: std::thread::available_parallelism().ok(),
             ..settings
@@ -135,6 +171,8 @@ impl EncryptionFlags {
                 store: self.mutual.get().cloned(),
                 secrets_key,
                 credentials: config.credentials.clone(),
+                whitelist: config.whitelist.clone(),
+                former_ca_file: self.former_ca_file.clone(),
             };
             issuer.load_revocations()?;
             config.issuer = Some(Arc::new(issuer));

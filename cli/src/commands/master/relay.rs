@@ -29,11 +29,11 @@ pub(super) struct RelayFlags {
 
     /// Port at which zk:// frameworks, such as Marathon, find this relay as their master [default: disabled]
     #[arg(long, setting = "PORT")]
-    relay_zk_port: Option<u16>,
+    pub(super) relay_zk_port: Option<u16>,
 
     /// Also serve the ZooKeeper store on --relay_zk_port, for frameworks with one address for their state and the master
     #[arg(long, switch = false)]
-    relay_zk_store: bool,
+    pub(super) relay_zk_store: bool,
 
     /// Accept plain text from this host, and serve it the ZooKeeper store on --zk_port and --relay_zk_port, whatever
     /// --zk_store and --zk_tls_only say

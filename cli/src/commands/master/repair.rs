@@ -36,7 +36,7 @@ pub(super) async fn until_stopped(repair: &Repair, stop: &mut StopSignals) -> &'
 pub(super) fn restart() -> anyhow::Error {
     tracing::warn!("restarting to repair the data directory");
     crate::logging::stderr::drain();
-    let mut arguments = std::env::args_os();
+    let mut arguments = crate::process_list::arguments();
     // The path of a replaced binary ends in " (deleted)".
     let path = std::env::current_exe().ok().filter(|path| path.exists());
     let error = Command::new(path.unwrap_or_else(|| RUNNING_BINARY.into()))

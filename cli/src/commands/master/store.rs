@@ -19,15 +19,15 @@ pub(super) struct StoreFlags {
 
     /// Additional port for ZooKeeper clients with TLS, usually 2281; uses the certificates of the HTTP port
     #[arg(long, setting = "PORT", requires = "zk_store")]
-    zk_tls_port: Option<u16>,
+    pub(super) zk_tls_port: Option<u16>,
 
     /// Serve the store only on --zk_tls_port; --zk_port then serves only leader detection
     #[arg(long, switch = false)]
-    zk_tls_only: bool,
+    pub(super) zk_tls_only: bool,
 
     /// Require a trusted certificate from the store's clients, even if the HTTP port does not; needs --zk_tls_only
     #[arg(long, switch = false)]
-    zk_require_client_cert: bool,
+    pub(super) zk_require_client_cert: bool,
 
     /// Digest identity that bypasses all znode ACLs; HASH is the Base64 of the SHA-1 of USER:PASSWORD
     #[arg(long, setting = "USER:HASH", hide_env_values = true)]

@@ -19,6 +19,15 @@ const AGENT_ACLS: &str = r#"{
 }
 "#;
 
+/// The ZooKeeper store, with TLS only.
+pub(super) const STORE: [(&str, &str); 5] = [
+    ("zk_port", "2181"),
+    ("zk_store", "true"),
+    ("zk_tls_port", "2281"),
+    ("zk_tls_only", "true"),
+    ("zk_require_client_cert", "true"),
+];
+
 impl Service<'_> {
     /// Installs the identity, and saves the settings.
     pub(super) fn configure(&mut self, address: Ipv4Addr, bundle: &Bundle, admission: &Admission) -> Result<()> {
@@ -87,8 +96,8 @@ impl Service<'_> {
                 "initial_cluster",
                 "join",
             ] {
-                if let Some(value) = self.settings.get(flag) {
-                    let value = with_address(value, former, address);
+                let edited = self.settings.get(flag).map(|it| with_address(it, former, address));
+                if let Some(value) = edited.filter(|it| self.settings.get(flag) != Some(it)) {
                     self.settings.set(flag, value);
                 }
             }
@@ -129,7 +138,10 @@ impl Service<'_> {
                 .flags
                 .iter()
                 .filter(|(flag, _)| !is_relay || *flag != "zk_port")
-                .for_each(|(flag, value)| self.settings.set(flag, value));
+                .for_each(|(flag, value)| match enrollment::is_restriction(flag, value) {
+                    true => self.settings.set_default(flag, value),
+                    false => self.settings.set(flag, value),
+                });
             if !bundle.voters.is_empty() {
                 self.join_through(bundle);
             }
@@ -137,6 +149,8 @@ impl Service<'_> {
                 ("secrets_key", "secrets.key"),
                 ("acls", "master.acls.json"),
                 ("credentials", "credentials"),
+                ("whitelist", "whitelist"),
+                ("former_ca_file", "former-ca.pem"),
             ] {
                 admission
                     .files
@@ -149,6 +163,9 @@ impl Service<'_> {
         for (flag, value) in owner.map(|it| it.settings).unwrap_or_default() {
             self.settings.set_default(&flag, value);
         }
+        if is_first_time && self.has_run_by_hand()? {
+            self.keep_decisions();
+        }
         if self.machine.spare {
             self.settings.unset("learner");
             self.settings.set("spare", true);
@@ -157,14 +174,7 @@ impl Service<'_> {
             self.configure_relay(bundle, is_first_time)?;
         }
         if self.machine.adds_store() {
-            let store = [
-                ("zk_port", "2181"),
-                ("zk_store", "true"),
-                ("zk_tls_port", "2281"),
-                ("zk_tls_only", "true"),
-                ("zk_require_client_cert", "true"),
-            ];
-            store
+            STORE
                 .iter()
                 .for_each(|(flag, value)| self.settings.set_default(flag, value));
         }

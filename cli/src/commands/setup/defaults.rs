@@ -2,6 +2,8 @@
 
 mod directories;
 
+use std::path::PathBuf;
+
 use anyhow::Result;
 use enrollment::Role;
 
@@ -10,24 +12,28 @@ use super::service::Service;
 use crate::output::complain;
 
 impl Service<'_> {
-    /// `is_new`: it has never run here. An existing installation keeps its behavior.
+    /// `is_new`: it has never run here. An existing agent keeps how it runs its tasks.
     pub(super) fn apply_defaults(&mut self, is_new: bool) -> Result<()> {
         let file = self.machine.etc(self.role.name());
         for mistake in self.settings.mistakes() {
             complain(&format!("warning: {}: {mistake}", file.display()));
         }
+        if let Some(file) = self.default_audit_log() {
+            match self.role {
+                Role::Master => self.create_directory(&file.with_file_name(""))?,
+                _ => create_public(&file.with_file_name(""))?,
+            }
+            self.settings.suggest("audit_log", file.display());
+        }
         if self.role == Role::Agent {
-            return self.apply_agent_defaults(is_new);
+            if is_new {
+                // Running executors may not send their tokens.
+                self.settings.set_default("authenticate_http_executors", true);
+                self.suggest_agent_defaults();
+            }
+            return Ok(());
         }
-        if self.role == Role::Master {
-            let logs = self.machine.path("var/log/mesoraft");
-            self.create_directory(&logs)?;
-            self.settings
-                .set_default("audit_log", logs.join("audit.jsonl").display());
-        }
-        if is_new {
-            self.settings.suggest("backup_dir", self.default_backup_dir().display());
-        }
+        self.settings.suggest("backup_dir", self.default_backup_dir().display());
         match self.prepare_directories() {
             // It serves without backups, and `status` reports their failure.
             Err(error) if !is_new => complain(&format!("warning: {error:#}")),
@@ -39,17 +45,15 @@ impl Service<'_> {
         Ok(())
     }
 
-    fn apply_agent_defaults(&mut self, is_new: bool) -> Result<()> {
-        create_public(&self.machine.path("var/log"))?;
-        self.settings.set_default(
-            "audit_log",
-            self.machine.path("var/log/mesoraft-agent-audit.jsonl").display(),
-        );
-        if !is_new {
-            return Ok(());
+    pub(super) fn default_audit_log(&self) -> Option<PathBuf> {
+        match self.role {
+            Role::Master => Some(self.machine.path("var/log/mesoraft/audit.jsonl")),
+            Role::Agent => Some(self.machine.path("var/log/mesoraft-agent-audit.jsonl")),
+            _ => None,
         }
-        // Running executors may not send their tokens.
-        self.settings.set_default("authenticate_http_executors", true);
+    }
+
+    pub(super) fn suggest_agent_defaults(&mut self) {
         // An agent without usable cgroups still starts, and reports that.
         self.settings.suggest("isolation", "cgroups/cpu,cgroups/mem");
         // The agent notices containerd whenever it appears. Another user could not connect, which would count as an outage.
@@ -59,7 +63,6 @@ impl Service<'_> {
         if self.machine.identity(&Role::Master).has_identity() {
             self.settings.suggest("room_for_master", true);
         }
-        Ok(())
     }
 
     /// For a master that comes to a machine that has an agent already.

@@ -76,13 +76,14 @@ struct Beginning {
 
 impl Beginning {
     fn of_backup(file: &Path, secrets_key: &Path) -> Result<(Beginning, Services)> {
-        let (head, registry) = master_server::read_snapshot(&mut BufReader::new(File::open(file)?))?;
+        let keys = issuer::read_keys(secrets_key)?;
+        let (head, registry) = master_server::read_snapshot(&mut BufReader::new(File::open(file)?), &keys)?;
         let authority = registry
             .enrollment()
             .authority()
             .ok()
             .context("its cluster issued no identities; see docs/operating/backup.md")?;
-        issuer::unseal(&issuer::read_keys(secrets_key)?, authority)?;
+        issuer::unseal(&keys, authority)?;
         let beginning = Beginning {
             position: format!(
                 "{} {} {}\n",
@@ -117,7 +118,7 @@ struct Init<'a> {
 }
 
 pub(crate) fn main(mut args: Args) -> Result<ExitCode> {
-    let fleet = args.fleet.read()?;
+    let fleet = args.fleet.read(&args.machine)?;
     if fleet.is_some() && !args.machine.identity(&Role::Agent).has_identity() {
         // During the migration, anybody may be able to launch a task, which could read the master's keys.
         args.machine.agent.get_or_insert(false);

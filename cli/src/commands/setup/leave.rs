@@ -51,7 +51,9 @@ pub(crate) fn main(args: Args) -> Result<ExitCode> {
 
 impl Args {
     async fn run(&self) -> Result<()> {
-        let machine = &Machine::at(self.root.clone(), self.timeout);
+        let mut machine = Machine::at(self.root.clone());
+        machine.timeout = self.timeout;
+        let machine = &machine;
         checks::permission(machine)?;
         // The master's identity goes last, because a repetition needs it.
         let roles = [Role::Agent, Role::Manager, Role::Master];

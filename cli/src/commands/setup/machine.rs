@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::fs::{self, File, Permissions};
 use std::io::ErrorKind;
-use std::net::{IpAddr, Ipv4Addr, TcpListener, UdpSocket};
+use std::net::{Ipv4Addr, TcpListener};
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
@@ -52,7 +52,7 @@ pub(super) struct Machine {
 
 impl Machine {
     /// For a command that installs nothing.
-    pub(super) fn at(root: PathBuf, timeout: MesosDuration) -> Machine {
+    pub(super) fn at(root: PathBuf) -> Machine {
         Machine {
             ip: None,
             hosts: Vec::new(),
@@ -62,7 +62,7 @@ impl Machine {
             spare: false,
             relay: false,
             root,
-            timeout,
+            timeout: MesosDuration(std::time::Duration::ZERO),
         }
     }
 
@@ -195,7 +195,7 @@ pub(super) fn cluster_of(authority: &Authority) -> Trust {
 pub(super) fn detect_address(masters: &[String]) -> Result<Ipv4Addr> {
     masters
         .iter()
-        .find_map(|it| source_towards(it))
+        .find_map(|it| crate::ports::source_towards(it))
         .map_or_else(choose_interface, Ok)
 }
 
@@ -214,16 +214,6 @@ pub(super) fn create_public(directory: &Path) -> Result<()> {
         created.with_context(|| format!("cannot create {}", missing.display()))?;
     }
     Ok(())
-}
-
-/// Asks the routing table; no packet is sent.
-fn source_towards(master: &str) -> Option<Ipv4Addr> {
-    let socket = UdpSocket::bind((Ipv4Addr::UNSPECIFIED, 0)).ok()?;
-    socket.connect(master).ok()?;
-    match socket.local_addr().ok()?.ip() {
-        IpAddr::V4(address) => Some(address),
-        IpAddr::V6(_) => None,
-    }
 }
 
 fn choose_interface() -> Result<Ipv4Addr> {

@@ -13,7 +13,7 @@ use crate::identity::now;
 use crate::output::say;
 
 /// The settings that tie a service to one cluster.
-const MEMBERSHIP: [&str; 11] = [
+pub(super) const MEMBERSHIP: [&str; 13] = [
     "tls_dir",
     "master",
     "credential",
@@ -25,6 +25,8 @@ const MEMBERSHIP: [&str; 11] = [
     "spare",
     "learner",
     "secrets_key",
+    "former_requirement",
+    "former_ca_file",
 ];
 
 impl Service<'_> {
@@ -87,7 +89,11 @@ impl Service<'_> {
         if let Some(file) = own_key {
             say(&format!("the key of its backups is now {}", set_aside(file)?.display()));
         }
-        for (flag, name) in [("acls", "master.acls.json"), ("credentials", "credentials")] {
+        for (flag, name) in [
+            ("acls", "master.acls.json"),
+            ("credentials", "credentials"),
+            ("whitelist", "whitelist"),
+        ] {
             if self.settings.get(flag) == self.machine.etc(name).to_str() {
                 self.settings.unset(flag);
             }

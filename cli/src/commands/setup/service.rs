@@ -1,7 +1,7 @@
 //! One service of the machine. systemd runs it, or else it runs in the background with a pid file.
 
 use std::fs::{File, Permissions};
-use std::io::Write;
+use std::io::{Read, Write};
 use std::net::Ipv4Addr;
 use std::os::unix::fs::PermissionsExt;
 use std::os::unix::process::CommandExt;
@@ -15,6 +15,7 @@ use nix::sys::signal::Signal;
 use nix::unistd::User;
 use tokio::time::{Instant, sleep};
 
+use super::installed;
 use super::machine::{Machine, create_public, is_local};
 use super::settings::Settings;
 use crate::commands::master::LOG_DIRECTORY;
@@ -25,6 +26,7 @@ use crate::{private, process};
 
 pub(super) const STOP_TIMEOUT: Duration = Duration::from_secs(90);
 const NOTICE_INTERVAL: Duration = Duration::from_secs(30);
+const ENVIRONMENT_BYTES_MAX: usize = 2 << 20;
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Waits until its parent closes the pipe, and runs the service only if the pid file (`$0`) names it. Otherwise a command that is
@@ -40,13 +42,10 @@ pub(super) struct Service<'a> {
 
 impl<'a> Service<'a> {
     pub(super) fn read(machine: &'a Machine, role: Role) -> Result<Service<'a>> {
-        let settings = Settings::read(&machine.etc(role.name()))?;
-        Ok(Service {
-            machine,
-            identity: machine.identity(&role),
-            role,
-            settings,
-        })
+        let installed = private::read(&installed::file(machine, &role))?;
+        let has_run = installed.as_ref().is_some_and(|it| it.contains("MESOS_TLS_DIR="));
+        let own = Settings::read(&machine.etc(role.name()), has_run)?;
+        Service::new(machine, role, own, installed.as_deref())
     }
 
     pub(super) fn unit(&self) -> String {
@@ -62,7 +61,7 @@ impl<'a> Service<'a> {
         }
     }
 
-    fn user(&self) -> Result<Option<User>> {
+    pub(super) fn user(&self) -> Result<Option<User>> {
         Ok(if self.machine.is_system() && self.role != Role::Agent {
             User::from_name(&self.account())?
         } else {
@@ -183,14 +182,30 @@ impl<'a> Service<'a> {
     }
 
     pub(super) fn save(&self) -> Result<()> {
-        if self.machine.service(self.role.clone())?.settings != self.settings {
+        if self.machine.service(self.role.clone())?.settings.variables() != self.settings.variables() {
             self.request_restart()?;
         }
         self.save_for_next_start()
     }
 
     pub(super) fn save_for_next_start(&self) -> Result<()> {
-        private::replace(&self.machine.etc(self.role.name()), &self.settings.to_text())
+        // In this order, an interruption leaves no line in effect that contradicts a decision, and loses no decision.
+        self.machine.service(self.role.clone())?.persist_migration()?;
+        let (file, mut settings) = (self.machine.etc(self.role.name()), self.settings.clone());
+        match settings.edited_text() {
+            Some(text) => private::replace(&file, &text)?,
+            // The unit needs it.
+            None if !file.exists() => private::replace(&file, "")?,
+            None => {}
+        }
+        self.write_installed()?;
+        // Below another root, this tells a service that a supervisor starts from the file where the rest is.
+        if !self.machine.is_system() {
+            settings.repeat_in_own("tls_dir");
+        }
+        settings
+            .edited_text()
+            .map_or(Ok(()), |text| private::replace(&file, &text))
     }
 
     fn pid_file(&self) -> PathBuf {
@@ -204,10 +219,14 @@ impl<'a> Service<'a> {
     /// Without systemd. The pid may be that of an earlier boot.
     fn pid(&self) -> Option<i32> {
         let pid = std::fs::read_to_string(self.pid_file()).ok()?.trim().parse().ok()?;
-        let (environment, own) = (
-            std::fs::read(format!("/proc/{pid}/environ")).ok()?,
-            format!("MESOS_WORK_DIR={}", self.work_dir().display()),
-        );
+        // One call, because a second would find nothing after an `exec`, and the first part may lack the variable.
+        let mut environment = vec![0; ENVIRONMENT_BYTES_MAX];
+        let length = File::open(format!("/proc/{pid}/environ"))
+            .ok()?
+            .read(&mut environment)
+            .ok()?;
+        environment.truncate(length);
+        let own = format!("MESOS_WORK_DIR={}", self.work_dir().display());
         // It is empty while a process starts or exits.
         let is_own = environment.is_empty() || environment.split(|byte| *byte == 0).any(|it| it == own.as_bytes());
         (is_own && process::stat(pid)?.is_alive()).then_some(pid)

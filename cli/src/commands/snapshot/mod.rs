@@ -10,10 +10,12 @@ use std::process::ExitCode;
 
 use anyhow::Context;
 use clap::Subcommand;
-use master_server::inspect_snapshot;
+use master_server::{SnapshotFileError, inspect_snapshot};
 
 use self::report::Report;
+use super::setup::installed;
 use crate::credential::MasterFlags;
+use crate::identity::issuer::read_keys;
 use crate::output::{Form, say, say_json};
 
 /// Flags of `snapshot`.
@@ -28,12 +30,16 @@ pub(crate) struct Args {
 
 #[derive(Debug, Subcommand)]
 enum Action {
-    /// Back up the cluster's state to a file; restore it with `mesoraft master --initial_state`
+    /// Back up the cluster's state to a file; restore it with `mesoraft init --restore`
     Save(save::Args),
     /// Verify a snapshot and summarize its contents
     Inspect {
         /// Snapshot file
         file: PathBuf,
+        /// Decrypt and verify every record with this key file; without it, the checksums are verified [default: that of
+        /// this machine's master]
+        #[arg(long = "secrets_key", value_name = "FILE")]
+        secrets_key: Option<PathBuf>,
         /// Output format
         #[arg(short = 'o', long = "output", value_name = "FORMAT", default_value = "table")]
         output: Form,
@@ -45,8 +51,13 @@ pub(crate) fn main(args: Args) -> anyhow::Result<ExitCode> {
     super::run_command(async {
         match args.action {
             Action::Save(save) => save::save(args.masters, save).await?,
-            Action::Inspect { file, output } => {
-                let report = inspect(&file).with_context(|| format!("{} cannot be used", file.display()))?;
+            Action::Inspect {
+                file,
+                secrets_key,
+                output,
+            } => {
+                let report = inspect(&file, secrets_key.as_deref())
+                    .with_context(|| format!("{} cannot be used", file.display()))?;
                 match output {
                     Form::Json => say_json(&report)?,
                     Form::Table => report.lines().iter().for_each(|line| say(line)),
@@ -57,7 +68,11 @@ pub(crate) fn main(args: Args) -> anyhow::Result<ExitCode> {
     })
 }
 
-fn inspect(file: &Path) -> anyhow::Result<Report> {
-    let (head, contents) = inspect_snapshot(&mut user_file::open(file, user_file::Kind::Snapshot)?)?;
-    Ok(Report::new(head, contents))
+fn inspect(file: &Path, secrets_key: Option<&Path>) -> anyhow::Result<Report> {
+    let keys = secrets_key.map_or_else(|| Ok(installed::masters_keys(Path::new("/"))), read_keys)?;
+    let found = inspect_snapshot(&mut user_file::open(file, user_file::Kind::Snapshot)?, &keys)?;
+    match found.key.clone().filter(|_| secrets_key.is_some() && !found.is_opened) {
+        Some(key) => Err(SnapshotFileError::NeedsKey(key).into()),
+        None => Ok(Report::new(found)),
+    }
 }

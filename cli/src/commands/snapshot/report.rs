@@ -1,7 +1,7 @@
 //! What is in a snapshot, for people and for programs.
 
 use master_core::registry::Contents;
-use master_server::SnapshotHead;
+use master_server::{Inspection, SnapshotHead};
 use serde::Serialize;
 
 use crate::output::{table, time};
@@ -13,11 +13,28 @@ pub(super) struct Report {
     head: SnapshotHead,
     #[serde(flatten)]
     contents: Contents,
+    /// The id of the key that encrypts it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    key: Option<String>,
+    #[serde(skip)]
+    is_opened: bool,
 }
 
 impl Report {
-    pub(super) fn new(head: SnapshotHead, contents: Contents) -> Self {
-        Report { head, contents }
+    pub(super) fn new(
+        Inspection {
+            head,
+            contents,
+            key,
+            is_opened,
+        }: Inspection,
+    ) -> Self {
+        Report {
+            head,
+            contents,
+            key,
+            is_opened,
+        }
     }
 
     /// One line.
@@ -96,6 +113,14 @@ impl Report {
                     contents.quotas, contents.weights, contents.machines
                 ),
             ),
+            (
+                "encryption",
+                match (&self.key, self.is_opened) {
+                    (None, _) => "none".to_owned(),
+                    (Some(key), true) => format!("key {key:.8}; decrypted and verified"),
+                    (Some(key), false) => format!("key {key:.8}; checksums verified, and --secrets_key verifies more"),
+                },
+            ),
             ("written by", format!("mesoraft {}", head.version)),
             ("state hash", contents.state_hash.clone()),
         ]);
@@ -125,7 +150,12 @@ mod tests {
             agents: 5,
             ..Contents::default()
         };
-        Report::new(head, contents)
+        Report::new(Inspection {
+            head,
+            contents,
+            key: None,
+            is_opened: true,
+        })
     }
 
     #[test]

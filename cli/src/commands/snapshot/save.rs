@@ -6,13 +6,17 @@ use std::time::Duration;
 
 use anyhow::{Context, bail, ensure};
 use client::{Operator, OperatorError};
-use master_server::{inspect_snapshot, save_stopped};
+use enrollment::Role;
+use master_server::{SecretsKeys, inspect_snapshot, save_stopped};
 use replicated_log::{StoppedError, StoppedMember};
 
 use super::report::Report;
 use super::target::Target;
 use crate::commands::master::LOG_DIRECTORY;
+use crate::commands::setup::installed;
 use crate::credential::MasterFlags;
+use crate::identity::issuer::read_keys;
+use crate::identity::owner::DataDir;
 use crate::output::complain;
 
 /// For how long a master is looked for that gives a snapshot: longer than an election.
@@ -23,12 +27,16 @@ const ATTEMPTS_MAX: usize = 3;
 /// Flags of `snapshot save`.
 #[derive(Debug, clap::Args)]
 pub(super) struct Args {
-    /// File to write, or - for standard output. Protect it like a password: task definitions can contain secrets
+    /// File to write, or - for standard output. It is encrypted if the masters have a --secrets_key
     file: PathBuf,
 
     /// Read the work directory of a stopped master instead of querying the cluster; the directory is not modified
     #[arg(long = "work_dir", value_name = "DIR")]
     work_dir: Option<PathBuf>,
+
+    /// The masters' key file, which encrypts the state from --work_dir [default: that of the installed master]
+    #[arg(long = "secrets_key", value_name = "FILE", requires = "work_dir")]
+    secrets_key: Option<PathBuf>,
 
     /// If the work directory is damaged, save the state before the first unreadable entry, and say what is missing
     #[arg(long = "salvage", requires = "work_dir")]
@@ -44,15 +52,21 @@ pub(super) struct Args {
 /// Writes the file, whole or not at all, and says what is in it.
 pub(super) async fn save(masters: MasterFlags, args: Args) -> anyhow::Result<()> {
     let mut target = Target::new(&args.file, args.overwrite)?;
+    let keys = match (&args.secrets_key, &args.work_dir) {
+        (Some(file), _) => read_keys(file)?,
+        (None, Some(work_dir)) if DataDir::new(work_dir.clone(), &Role::Master).exists() => {
+            installed::masters_keys(work_dir)
+        }
+        (None, _) => SecretsKeys::default(),
+    };
     match &args.work_dir {
-        Some(work_dir) => read(work_dir, &args, &mut target)?,
+        Some(work_dir) => read(work_dir, &args, &keys, &mut target)?,
         None => download(&masters.operator().await?.with_limit(PATIENCE), &mut target).await?,
     }
     // What counts is what is in the file, whoever said what.
     let file = target.file();
     file.rewind()?;
-    let (head, contents) = inspect_snapshot(&mut BufReader::new(file)).context("invalid snapshot written")?;
-    let report = Report::new(head, contents);
+    let report = Report::new(inspect_snapshot(&mut BufReader::new(file), &keys).context("invalid snapshot written")?);
     target.keep()?;
     // Standard output may be the snapshot.
     complain(&format!("saved {}", report.summary()));
@@ -92,7 +106,7 @@ async fn receive(operator: &Operator, target: &mut Target) -> anyhow::Result<()>
     Ok(())
 }
 
-fn read(work_dir: &Path, args: &Args, target: &mut Target) -> anyhow::Result<()> {
+fn read(work_dir: &Path, args: &Args, keys: &SecretsKeys, target: &mut Target) -> anyhow::Result<()> {
     let scratch = target
         .scratch()
         .context("cannot create a directory for a copy of the log")?;
@@ -126,6 +140,6 @@ fn read(work_dir: &Path, args: &Args, target: &mut Target) -> anyhow::Result<()>
         complain(&format!("warning: the snapshot lacks log entries {index} to {last}"));
     }
     let mut out = BufWriter::new(target.file());
-    let written = save_stopped(member, &mut out)?.and_then(|()| out.flush());
+    let written = save_stopped(member, keys, &mut out)?.and_then(|()| out.flush());
     written.context("cannot write the snapshot")
 }

@@ -30,11 +30,11 @@ pub(super) async fn start(settings: &mut Settings) -> Result<JoinSet<()>> {
 }
 
 async fn serve(listener: TcpListener, routes: Routes) {
-    let mut connections = JoinSet::new();
+    let (mut connections, gate) = (JoinSet::new(), seams::Gate::default());
     loop {
         tokio::select! {
             Some(ended) = connections.join_next() => tracing::debug!(?ended, "a connection to an etcd member has ended"),
-            accepted = listener.accept(), if connections.len() < CONNECTIONS_MAX => match accepted {
+            accepted = gate.accept(&listener), if connections.len() < CONNECTIONS_MAX => match accepted {
                 Ok((client, _)) => drop(connections.spawn(forward(client, routes.clone()))),
                 Err(error) => {
                     tracing::warn!(%error, "cannot accept a connection from etcd");

@@ -18,14 +18,17 @@ pub(super) struct Masters {
     http: HttpClient,
     /// Whether the manager's port admits only clients with a trusted certificate.
     verifies_clients: bool,
+    /// Masters on loopback serve the manager's user without a password, and must not be opened to its callers that way.
+    serves_anonymous: bool,
 }
 
 impl Masters {
-    pub(super) fn new(masters: &MasterList, verifies_clients: bool) -> Masters {
+    pub(super) fn new(masters: &MasterList, verifies_clients: bool, serves_anonymous: bool) -> Masters {
         Masters {
             finder: LeaderFinder::new(masters, masters.seams()),
             http: HttpClient::new(masters.seams()),
             verifies_clients,
+            serves_anonymous,
         }
     }
 
@@ -42,6 +45,12 @@ impl Masters {
             return Err(HttpResponse::text(
                 403,
                 "the masters require client certificates, so the manager needs --ssl_require_client_cert too",
+            ));
+        }
+        if grant.principal.is_none() && !self.serves_anonymous {
+            return Err(HttpResponse::text(
+                403,
+                "the masters have not authenticated this caller, so the manager needs --insecure to serve it",
             ));
         }
         Ok(grant.principal)

@@ -30,8 +30,8 @@ const EVENTS_QUEUED_MAX: usize = 64;
 const ANONYMOUS_USER: &str = "admin";
 
 /// Serves the API until the result is dropped. `verifies_clients`: the network of the service's masters, which this port uses
-/// too, admits only clients with a trusted certificate.
-pub async fn serve(service: Service, verifies_clients: bool) -> anyhow::Result<Server> {
+/// too, admits only clients with a trusted certificate. `is_insecure`: `--insecure`.
+pub async fn serve(service: Service, verifies_clients: bool, is_insecure: bool) -> anyhow::Result<Server> {
     let config = &service.shared.config;
     let (address, seams) = (
         SocketAddr::new(config.ip, config.advertised.port),
@@ -43,8 +43,9 @@ pub async fn serve(service: Service, verifies_clients: bool) -> anyhow::Result<S
         max_connections: 512,
         ..Limits::default()
     };
+    let serves_anonymous = is_insecure || verifies_clients || seams.network.gate(address.port()).is_some();
     let endpoints = Endpoints {
-        masters: Masters::new(&config.masters, verifies_clients),
+        masters: Masters::new(&config.masters, verifies_clients, serves_anonymous),
         service,
     };
     let server = Server::start(seams, address, limits, Arc::new(endpoints)).await;

@@ -32,6 +32,21 @@ pub(crate) struct Departure {
 }
 
 impl Record {
+    /// Changes when a machine is locked out, and when a rotation retires keys. It holds no secret.
+    pub(crate) fn access(&self) -> String {
+        let Lockout {
+            nodes,
+            token_replaced_at,
+            ..
+        } = &self.lockout;
+        let is_retiring = self.state.rotation.is_some_and(|it| it.stage == Stage::Retire);
+        format!(
+            "{:?} {token_replaced_at} {is_retiring} {}",
+            nodes.keys(),
+            self.secrets.kubernetes.name
+        )
+    }
+
     /// The id and the secret of the token with which kubelets join.
     pub(crate) fn bootstrap_token(&self) -> (String, String) {
         let signer = self.keyring().signer;

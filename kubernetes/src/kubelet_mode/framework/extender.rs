@@ -20,7 +20,6 @@ use seams::{Peek, PeekAndUpdate};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
-use tokio::net::TcpListener;
 use tokio::sync::{Mutex, mpsc, oneshot, watch};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
@@ -28,10 +27,10 @@ use tokio::time::timeout;
 use super::KubeletsConfig;
 use super::pod::{Facts, PodName};
 use super::state::{Bind, Filter, Input, Preempt};
-use crate::RunError;
 use crate::cluster::with_causes;
 use crate::election::Election;
-use crate::server_tls as tls;
+use crate::plain_port::Port;
+use crate::{Config, RunError, server_tls as tls};
 
 /// Longer than the leader takes for a bind, shorter than kube-scheduler waits.
 const FORWARD_TIMEOUT: Duration = Duration::from_secs(27);
@@ -97,17 +96,20 @@ pub(crate) struct Extender {
 }
 
 impl Extender {
-    /// Opens both ports; they are served until `beside` is dropped. `address` is the one for standbys.
+    /// Opens both ports; they are served until `beside` is dropped.
     pub(crate) async fn open(
         config: &KubeletsConfig,
-        address: SocketAddr,
+        framework: &Config,
         election: &mut Election,
         beside: &mut JoinSet<()>,
     ) -> Result<Arc<Self>, RunError> {
         let refused =
             |address, flag, problem| RunError::Settings(format!("cannot listen at {address} ({flag}): {problem}"));
-        let local = SocketAddr::from((Ipv4Addr::LOCALHOST, config.extender_port));
-        let plain = TcpListener::bind(local)
+        let (local, address) = (
+            SocketAddr::from((Ipv4Addr::LOCALHOST, config.extender_port)),
+            framework.kubelet,
+        );
+        let plain = Port::bind(local, framework.gate.as_ref())
             .await
             .map_err(|error| refused(local, "--extender_port", error.to_string()))?;
         let (secure, certificate) = tls::listen_self_signed(address)
@@ -132,11 +134,11 @@ impl Extender {
                 .with_state(Arc::clone(&extender))
         };
         let (plain, secure) = (
-            axum::serve(plain, routes(post(from_scheduler))),
+            plain.serve(routes(post(from_scheduler))),
             axum::serve(secure, routes(post(from_standby))),
         );
         beside.spawn(async move {
-            if let Err(error) = tokio::try_join!(plain.into_future(), secure.into_future()) {
+            if let Err(error) = tokio::try_join!(plain, secure.into_future()) {
                 tracing::error!(%error, "the scheduler extender stopped");
             }
         });

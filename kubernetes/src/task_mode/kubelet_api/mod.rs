@@ -1,7 +1,7 @@
 //! What the API server asks kubelets for, answered for every agent by this one process: logs, exec, attach, and what pods use.
 //!
-//! Nodes name this address as theirs. Who may ask: whoever shows a certificate of the given authority; without one, only this
-//! machine.
+//! Nodes name this address as theirs. Who may ask: whoever shows a certificate of the given authority; without one, only root
+//! and this process's user.
 
 mod logs;
 mod metrics_api;
@@ -117,7 +117,7 @@ impl Kubelet {
     pub(crate) async fn open(self, config: &Config) -> Result<impl Future<Output = ()> + Send + 'static, RunError> {
         check(config)?;
         let address = config.kubelet;
-        let listener = tls::listen(address, &config.kubelet_tls)
+        let listener = tls::listen(config)
             .await
             .map_err(|problem| RunError::Kubelet { address, problem })?;
         let routes = Router::new()

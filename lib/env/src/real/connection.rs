@@ -8,6 +8,7 @@
 
 use std::io::{self, ErrorKind, IoSlice};
 use std::pin::Pin;
+use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
@@ -17,6 +18,8 @@ use socket2::{SockRef, TcpKeepalive};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::time::{Instant, Sleep, sleep};
+
+use crate::Stranger;
 
 const SILENCE_MAX: Duration = Duration::from_secs(25);
 const CLOSED_TIMEOUT: Duration = Duration::from_secs(10);
@@ -46,6 +49,8 @@ pub(super) struct Connection {
     stream: TcpStream,
     side: Side,
     is_dead: bool,
+    /// Keeps the record that a gate has of this client.
+    pub(super) stranger: Option<Arc<Stranger>>,
     /// One for each direction, because different tasks may wait for them.
     checks: [Pin<Box<Sleep>>; 2],
 }
@@ -66,6 +71,7 @@ impl Connection {
             stream,
             side,
             is_dead: false,
+            stranger: None,
             checks,
         })
     }

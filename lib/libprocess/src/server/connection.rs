@@ -17,7 +17,7 @@ use std::sync::Arc;
 use std::task::Poll;
 
 use bytes::{BufMut, Bytes};
-use seams::{Blocking, BoxStream, Clock, Seams};
+use seams::{Blocking, BoxStream, Clock, Gate, Seams};
 use tokio::time::Instant;
 use tracing::debug;
 
@@ -46,6 +46,8 @@ pub(super) struct Connection {
     /// Of the body that is being received.
     share: Share,
     pub(super) peer: SocketAddr,
+    /// Of a port without authentication.
+    pub(super) gate: Option<Arc<Gate>>,
     pub(super) service: Arc<dyn Service>,
     clock: Arc<dyn Clock>,
     pub(super) blocking: Blocking,
@@ -109,6 +111,7 @@ impl Connection {
             taken: None,
             share: Share::new(bodies),
             peer,
+            gate: None,
             service,
             clock: seams.clock.clone(),
             blocking: seams.blocking,
@@ -222,6 +225,9 @@ impl Connection {
 
     async fn serve(&mut self, request: ReceivedRequest) -> Next {
         let ReceivedRequest { head, body } = request;
+        if let Some(reason) = reject_host(self.gate.as_deref(), &head) {
+            return self.refuse(403, reason).await;
+        }
         let answer_to = AnswerTo::new(&head);
         if body == ReceivedBody::Streamed {
             self.share.release();
@@ -393,9 +399,14 @@ impl Connection {
     }
 }
 
+fn reject_host(gate: Option<&Gate>, head: &RequestHead) -> Option<String> {
+    gate?.reject_host(head.headers.get("Host"))
+}
+
 /// Whether a request with this head goes to the service as it is: it is no message, and needs no refusal and no inflating.
-pub(super) fn is_plain(head: &RequestHead) -> bool {
-    head.path.starts_with('/')
+pub(super) fn is_plain(gate: Option<&Gate>, head: &RequestHead) -> bool {
+    reject_host(gate, head).is_none()
+        && head.path.starts_with('/')
         && !head.path.contains("/..")
         && !message::is_message(head)
         && message::has_decodable_actor(&head.path)

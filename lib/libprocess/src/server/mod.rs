@@ -20,7 +20,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use recurring::RecurringBy;
-use seams::{BoxStream, Listener, Seams};
+use seams::{BoxStream, Gate, Listener, Seams};
 use tokio::sync::oneshot;
 use tokio::task::{AbortHandle, Id, JoinHandle, JoinSet};
 use tracing::{debug, info, warn};
@@ -60,6 +60,7 @@ impl Server {
         let (stop, stopped) = oneshot::channel();
         let acceptor = Acceptor {
             bodies: Budget::new(limits.max_bodies_bytes),
+            gate: seams.network.gate(listen.port()),
             seams,
             limits,
             service,
@@ -104,6 +105,7 @@ impl Drop for Server {
 }
 
 struct Acceptor {
+    gate: Option<Arc<Gate>>,
     seams: Seams,
     limits: Limits,
     service: Arc<dyn Service>,
@@ -171,7 +173,7 @@ impl Acceptor {
         }
         self.is_full = is_full;
         let control = Arc::new(Control::default());
-        let connection = Connection::new(
+        let mut connection = Connection::new(
             stream,
             peer,
             self.limits,
@@ -180,6 +182,7 @@ impl Acceptor {
             control.clone(),
             self.bodies.clone(),
         );
+        connection.gate = self.gate.clone();
         let task = self.connections.spawn(connection.run());
         self.accepted += 1;
         self.controls.insert(task.id(), (self.accepted, control.clone()));

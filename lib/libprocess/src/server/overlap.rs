@@ -140,7 +140,9 @@ impl Connection {
             Ok(ReceivedRequest {
                 head,
                 body: ReceivedBody::Complete(body),
-            }) if is_plain(&head) && body.len() < READ_AHEAD_BYTES && last.turn.begin_next() => Some((head, body)),
+            }) if is_plain(self.gate.as_deref(), &head) && body.len() < READ_AHEAD_BYTES && last.turn.begin_next() => {
+                Some((head, body))
+            }
             other => {
                 self.taken = Some(other);
                 None

@@ -1,6 +1,7 @@
 //! What the certificates of [`super`] say.
 
-use std::net::IpAddr;
+use std::collections::BTreeSet;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::ops::Range;
 
 use openssl::asn1::Asn1Time;
@@ -14,10 +15,10 @@ use openssl::rsa::Rsa;
 use openssl::x509::extension::{
     AuthorityKeyIdentifier, BasicConstraints, ExtendedKeyUsage, KeyUsage, SubjectAlternativeName, SubjectKeyIdentifier,
 };
-use openssl::x509::{X509, X509Builder, X509Name, X509NameRef};
+use openssl::x509::{X509, X509Builder, X509Extension, X509Name, X509NameRef};
 
 use super::{Authority, Holder};
-use crate::inspection::now_seconds;
+use crate::inspection::{now_seconds, unix_seconds};
 use crate::{Error, Identity, context};
 
 /// A certificate is valid from so long ago, for machines whose clocks are behind.
@@ -59,6 +60,42 @@ impl Signed {
             holder,
         )?;
         Ok(Signed { certificate, key })
+    }
+
+    /// A self-signed twin of this authority. See [`Signer::limited_to`](super::online::Signer::limited_to).
+    pub(super) fn with_name_constraints(&self, hosts: &[String]) -> Result<X509, ErrorStack> {
+        let mut subtrees = BTreeSet::from_iter(hosts.iter().map(|host| match host.parse() {
+            Ok(IpAddr::V4(address)) => format!("IP:{}/255.255.255.0", address & Ipv4Addr::new(255, 255, 255, 0)),
+            Ok(IpAddr::V6(address)) => format!("IP:{address}/{}", Ipv6Addr::from_bits(u128::MAX)),
+            Err(_) => format!("DNS:{}", host.trim_start_matches("*.")),
+        }));
+        // A type of name without a subtree would be unrestricted (RFC 5280, 4.2.1.10).
+        for (kind, nothing) in [("DNS:", "invalid"), ("IP:", "0.0.0.0/255.255.255.255")] {
+            if !subtrees.iter().any(|it| it.starts_with(kind)) {
+                subtrees.insert(format!("{kind}{nothing}"));
+            }
+        }
+        let constraints = String::from_iter(subtrees.iter().map(|it| format!(",permitted;{it}")));
+        let own = &self.certificate;
+        let mut draft = draft(
+            own.subject_name(),
+            &self.key,
+            unix_seconds(own.not_before())?..unix_seconds(own.not_after())?,
+        )?;
+        // Firefox rejects a second certificate with the issuer and the serial number of one that it knows.
+        let digest = openssl::sha::sha256(&[&own.to_der()?, constraints.as_bytes()].concat());
+        draft.set_serial_number(&*BigNum::from_slice(&digest[..15])?.to_asn1_integer()?)?;
+        draft.set_issuer_name(own.subject_name())?;
+        draft.append_extension(BasicConstraints::new().critical().ca().build()?)?;
+        draft.append_extension(KeyUsage::new().critical().key_cert_sign().crl_sign().build()?)?;
+        #[expect(
+            deprecated,
+            reason = "the crate has no builder for this extension, and the hosts are checked"
+        )]
+        let constraints = X509Extension::new_nid(None, None, Nid::NAME_CONSTRAINTS, &format!("critical{constraints}"))?;
+        draft.append_extension(constraints)?;
+        draft.sign(&self.key, MessageDigest::sha256())?;
+        Ok(draft.build())
     }
 
     /// Completes the certificate of a holder.

@@ -86,6 +86,13 @@ impl Signer {
         (former_id == id).then(|| text(root.to_pem())).transpose()
     }
 
+    /// A root with this one's name and key that can vouch only for `hosts`, their subdomains and their /24 subnets. A browser
+    /// that trusts it does not accept a master for any other site. The same hosts give the same text.
+    pub fn limited_to(&self, hosts: &[String]) -> Result<String, Error> {
+        check_hosts(hosts)?;
+        text(self.signed.with_name_constraints(hosts)?.to_pem())
+    }
+
     /// A new root, and a certificate of this one for the new key ("new with old" in RFC 4210, 4.4).
     pub fn successor(&self) -> Result<(Signer, String), Error> {
         let (port, own, key) = (self.port, &self.signed.certificate, certificate::new_key(self.port)?);
@@ -259,6 +266,37 @@ mod tests {
             }
             verify(&issue(&old), &both).unwrap();
             assert!(verify(&(issue(&old) + &bridge), &new_root).is_err());
+        }
+    }
+
+    #[test]
+    fn a_limited_root_vouches_only_for_the_masters_names_and_subnets() {
+        let signer = Signer::generate(Authority::Api).unwrap();
+        let key = request(&new_key(PORT).unwrap()).unwrap();
+        let is_valid = |root: &str, host: &str| {
+            let holder = Holder {
+                name: "master@10.0.0.1".to_owned(),
+                hosts: vec![host.to_owned()],
+                has_raft_access: false,
+            };
+            verify(
+                &signer.issue(&key, &holder, &[], Duration::from_secs(600)).unwrap(),
+                root,
+            )
+            .is_ok()
+        };
+        let limited_to = |hosts: &[&str]| {
+            signer
+                .limited_to(&Vec::from_iter(hosts.iter().map(|it| it.to_string())))
+                .unwrap()
+        };
+        let root = limited_to(&["10.0.0.1", "masters.example.org"]);
+        assert_eq!(root, limited_to(&["masters.example.org", "10.0.0.2", "10.0.0.1"]));
+        assert!(is_valid(&root, "10.0.0.9") && is_valid(&root, "masters.example.org"));
+        for root in [root, limited_to(&["10.0.0.1"])] {
+            for host in ["10.0.1.1", "bank.example.org", "::1"] {
+                assert!(!is_valid(&root, host), "{host}");
+            }
         }
     }
 

@@ -121,25 +121,27 @@ impl Context {
         self.config.authenticate_http_frameworks && !self.authentication.migration.waives(Realm::Scheduler.flag())
     }
 
-    pub(crate) fn rights(&self, principal: Option<&str>) -> authorization::Rights {
-        self.rights_with(principal, |acls| self.authentication.migration.relax(acls))
+    /// `is_issued`: the principal has proved the password of an identity.
+    pub(crate) fn rights(&self, principal: Option<&str>, is_issued: bool) -> authorization::Rights {
+        self.rights_with(principal, is_issued, |acls| self.authentication.migration.relax(acls))
     }
 
     /// Without what only a migration allows.
-    pub(crate) fn strict_rights(&self, principal: Option<&str>) -> authorization::Rights {
-        self.rights_with(principal, |_| None)
+    pub(crate) fn strict_rights(&self, principal: Option<&str>, is_issued: bool) -> authorization::Rights {
+        self.rights_with(principal, is_issued, |_| None)
     }
 
     fn rights_with(
         &self,
         principal: Option<&str>,
+        is_issued: bool,
         relax: impl FnOnce(&Arc<authorization::Acls>) -> Option<Arc<authorization::Acls>>,
     ) -> authorization::Rights {
         let (file, authentication) = (self.acls.load(), &self.authentication);
         let own = principal.and_then(|it| {
             authentication
                 .identities
-                .acls(file.as_ref(), it, || authentication.is_in_file(it))
+                .acls(file.as_ref(), it, is_issued, || authentication.is_in_file(it))
         });
         let own = own.or_else(|| relax(file.as_ref()?));
         authorization::Rights::new(own.as_ref().or(file.as_ref()), principal)

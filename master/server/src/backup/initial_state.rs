@@ -34,6 +34,7 @@ use tokio::sync::mpsc;
 
 use self::snapshot::Snapshot;
 use super::snapshot_file::{SnapshotFileError, is_snapshot};
+use crate::SecretsKeys;
 
 /// As many bytes as tell a snapshot from other files.
 const BEGINNING_BYTES: u64 = 8;
@@ -81,15 +82,15 @@ struct Imported {
 }
 
 impl InitialState {
-    /// Reads the file.
+    /// Reads the file. One of `keys` has to open an encrypted snapshot.
     ///
     /// Errors: it cannot be read, or something in it makes no sense; nothing of it is used then.
-    pub fn read(path: &Path) -> Result<Self, InitialStateError> {
-        Self::read_in_parts(path, PART_BYTES)
+    pub fn read(path: &Path, keys: &SecretsKeys) -> Result<Self, InitialStateError> {
+        Self::read_in_parts(path, keys, PART_BYTES)
     }
 
     /// The same, but a snapshot enters the log in parts of about this size. For simulations, whose states are small.
-    pub fn read_in_parts(path: &Path, part_bytes: usize) -> Result<Self, InitialStateError> {
+    pub fn read_in_parts(path: &Path, keys: &SecretsKeys, part_bytes: usize) -> Result<Self, InitialStateError> {
         let name = || path.display().to_string();
         let unreadable = |source| InitialStateError::Read { path: name(), source };
         let unusable = |why| InitialStateError::Unusable { path: name(), why };
@@ -98,7 +99,7 @@ impl InitialState {
         let read = file.by_ref().take(BEGINNING_BYTES).read_to_end(&mut beginning);
         read.map_err(unreadable)?;
         if is_snapshot(&beginning) {
-            return match Snapshot::read(file, part_bytes) {
+            return match Snapshot::read(file, keys, part_bytes) {
                 Ok(snapshot) => Ok(InitialState(Content::Snapshot(snapshot))),
                 Err(SnapshotFileError::Read(source)) => Err(unreadable(source)),
                 Err(error) => Err(unusable(error.to_string())),

@@ -1,21 +1,29 @@
 //! Scheduled backups: the file of `mesoraft snapshot save`, written and verified by this master.
+//!
+//! A name has the log index before the time, so that the last one is the latest state whatever the clock has done. When access
+//! is taken away, an extra backup is written at once. It displaces no scheduled one, and the next backup replaces it.
 
 use std::fs::{self, DirBuilder, File};
 use std::io::{self, BufReader, BufWriter, Seek, Write};
 use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::{Duration, UNIX_EPOCH};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use master_core::Registry;
 use metrics::Sample;
 use seams::{Seams, stalls};
+use tokio::time::{Instant, sleep, timeout};
 
-use super::snapshot_file::{self, Head, current_snapshot, inspect_snapshot};
+use super::snapshot_file::{self, Head, current_snapshot, inspect_snapshot, read_head};
+use crate::SecretsKeys;
 use crate::actor::Context;
 use crate::config::ConfigError;
 
 const EXTENSION: &str = ".snapshot";
+const EXTRA: &str = "-extra.snapshot";
+/// Between two looks at who has access.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 const RETRY_INTERVAL: Duration = Duration::from_secs(60);
 /// The same while there is no quorum, as at the start of a cluster.
 const QUORUM_RETRY_INTERVAL: Duration = Duration::from_secs(1);
@@ -52,6 +60,7 @@ impl BackupSettings {
 #[derive(Debug)]
 pub(crate) struct Backups {
     settings: BackupSettings,
+    keys: SecretsKeys,
     state: Mutex<State>,
 }
 
@@ -65,7 +74,7 @@ struct State {
 }
 
 impl Backups {
-    pub(crate) fn new(settings: BackupSettings, seams: &Seams) -> Result<Arc<Backups>, ConfigError> {
+    pub(crate) fn new(settings: BackupSettings, keys: SecretsKeys, seams: &Seams) -> Result<Arc<Backups>, ConfigError> {
         if settings.kept == 0 {
             return Err(ConfigError::new("backups_kept", "must be at least 1"));
         }
@@ -77,7 +86,7 @@ impl Backups {
             failures: 0,
             error: None,
         });
-        Ok(Arc::new(Backups { settings, state }))
+        Ok(Arc::new(Backups { settings, keys, state }))
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
@@ -105,13 +114,13 @@ impl Backups {
             let is_complete =
                 |it: &(Head, Registry)| !context.config.has_identity || it.1.enrollment().identities().len() > 0;
             let Some((head, registry)) = current_snapshot(&context).await.ok().filter(is_complete) else {
-                tokio::time::sleep(QUORUM_RETRY_INTERVAL).await;
+                sleep(QUORUM_RETRY_INTERVAL).await;
                 continue;
             };
             // The backups of another cluster are never deleted: they may be all that is left of it.
             let cluster = registry.cluster().id.as_deref().unwrap_or_default();
             let prefix = format!("mesoraft-{cluster:.8}-node{}-", head.origin.node_id);
-            let this = self.clone();
+            let (this, access_digest, began) = (self.clone(), head.access_digest, Instant::now());
             let saving = context
                 .seams
                 .blocking
@@ -131,7 +140,16 @@ impl Backups {
                     RETRY_INTERVAL.min(self.settings.interval)
                 }
             };
-            tokio::time::sleep(pause).await;
+            // A flood of revocations leaves the disk idle most of the time.
+            let rest = 4 * began.elapsed();
+            let withdrawal = async {
+                sleep(rest).await;
+                while {
+                    sleep(POLL_INTERVAL).await;
+                    context.published.load().registry.enrollment().access_digest() == access_digest
+                } {}
+            };
+            timeout(pause, withdrawal).await.unwrap_or_default();
         }
     }
 
@@ -146,21 +164,32 @@ impl Backups {
         drop(listing);
         let _writing = stalls::long_wait(STALLED, WRITE_TIME_MAX);
         let now = UNIX_EPOCH + Duration::from_micros(head.origin.taken_at);
-        if let Some(newest) = files.last()
-            && let Ok(age) = now.duration_since(newest.metadata()?.modified()?)
-        {
+        if let Err(error) = correct_times(&files, now) {
+            tracing::warn!(%error, "cannot correct the times of backups that lie in the future");
+        }
+        let age = |file: &PathBuf| now.duration_since(file.metadata().ok()?.modified().ok()?).ok();
+        let youngest = files.iter().filter(|it| !is_extra(it)).filter_map(age).min();
+        let time_left = youngest
+            .and_then(|age| interval.checked_sub(age))
+            .filter(|it| !it.is_zero());
+        if let Some((newest, age)) = files.last().and_then(|it| Some((it, age(it)?))) {
             self.state().newest = head.origin.taken_at.saturating_sub(age.as_micros() as u64);
-            if age < *interval {
-                return Ok(*interval - age);
+            // One that cannot be read has no use either.
+            let stored = File::open(newest).ok().and_then(|mut it| read_head(&mut it).ok());
+            let is_current = stored.is_some_and(|it| it.0.access_digest == head.access_digest);
+            if let Some(time_left) = time_left.filter(|_| is_current) {
+                return Ok(time_left);
             }
         }
         let time = pages::text::date(head.origin.taken_at)
             .replace(" UTC", "Z")
             .replace(' ', "T");
-        let path = directory.join(format!("{prefix}{}{EXTENSION}", time.replace(':', "")));
+        let (index, ending) = (head.origin.index, time_left.map_or(EXTENSION, |_| EXTRA));
+        // With the letter, it sorts after the names of releases up to 0.7.0, which begin with the year.
+        let path = directory.join(format!("{prefix}i{index:012}-{}{ending}", time.replace(':', "")));
         let part = directory.join(format!(".{prefix}part"));
         loop {
-            let saved = write_verified(&part, head, registry).and_then(|file| {
+            let saved = write_verified(&part, head, registry, &self.keys).and_then(|file| {
                 file.set_modified(now)?;
                 fs::rename(&part, &path)
             });
@@ -168,7 +197,7 @@ impl Backups {
             let written = part.metadata().map_or(0, |file| file.len());
             // It may not have been created, and the next attempt replaces it.
             fs::remove_file(&part).ok();
-            if error.kind() != io::ErrorKind::StorageFull || !make_room(&mut files, written)? {
+            if error.kind() != io::ErrorKind::StorageFull || !make_room(&mut files, written, &self.keys)? {
                 return Err(error);
             }
         }
@@ -176,15 +205,37 @@ impl Backups {
         self.state().newest = head.origin.taken_at;
         tracing::info!(path = %path.display(), index = head.origin.index, "wrote a backup");
         files.retain(|file| *file != path);
-        let surplus = (files.len() + 1).saturating_sub(self.settings.kept);
-        files.iter().take(surplus).try_for_each(fs::remove_file)?;
-        Ok(*interval)
+        let (extra, scheduled): (Vec<_>, Vec<_>) = files.into_iter().partition(|it| is_extra(it));
+        let surplus = (scheduled.len() + usize::from(time_left.is_none())).saturating_sub(self.settings.kept);
+        scheduled
+            .iter()
+            .take(surplus)
+            .chain(&extra)
+            .try_for_each(fs::remove_file)?;
+        Ok(time_left.unwrap_or(*interval))
     }
+}
+
+fn is_extra(file: &Path) -> bool {
+    file.to_string_lossy().ends_with(EXTRA)
+}
+
+/// Dates the `files` that a clock that was ahead has written back, so that `ls -t` agrees with their order.
+fn correct_times(files: &[PathBuf], mut limit: SystemTime) -> io::Result<()> {
+    for file in files.iter().rev() {
+        let modified = file.metadata()?.modified()?;
+        if modified > limit {
+            limit -= Duration::from_secs(1);
+            File::open(file)?.set_modified(limit)?;
+        }
+        limit = limit.min(modified);
+    }
+    Ok(())
 }
 
 /// Deletes the oldest of `files` after a backup has failed with `written` bytes. Returns false instead if even all but the
 /// newest would not make room, as when something else has filled the disk. The newest is verified first, and always stays.
-fn make_room(files: &mut Vec<PathBuf>, written: u64) -> io::Result<bool> {
+fn make_room(files: &mut Vec<PathBuf>, written: u64, keys: &SecretsKeys) -> io::Result<bool> {
     let Some((newest, older @ [_, ..])) = files.split_last() else {
         return Ok(false);
     };
@@ -194,7 +245,8 @@ fn make_room(files: &mut Vec<PathBuf>, written: u64) -> io::Result<bool> {
     if attainable < FREE_BYTES_MIN + kept.metadata()?.len().max(written) {
         return Ok(false);
     }
-    verify(&kept).map_err(|error| io::Error::other(format!("the disk is full, and {}: {error}", newest.display())))?;
+    verify(&kept, keys)
+        .map_err(|error| io::Error::other(format!("the disk is full, and {}: {error}", newest.display())))?;
     let oldest = files.remove(0);
     tracing::warn!(path = %oldest.display(), "deleting a backup early: the disk cannot hold --backups_kept");
     fs::remove_file(oldest).map(|()| true)
@@ -224,7 +276,7 @@ fn list(directory: &Path, prefix: &str) -> io::Result<Vec<PathBuf>> {
     Ok(files)
 }
 
-fn write_verified(path: &Path, head: &Head, registry: &Registry) -> io::Result<File> {
+fn write_verified(path: &Path, head: &Head, registry: &Registry, keys: &SecretsKeys) -> io::Result<File> {
     let mut options = File::options();
     let mut file = options
         .read(true)
@@ -234,16 +286,16 @@ fn write_verified(path: &Path, head: &Head, registry: &Registry) -> io::Result<F
         .mode(0o600)
         .open(path)?;
     let mut out = BufWriter::with_capacity(BUFFER_BYTES, SparingWriter(&file));
-    snapshot_file::write(head, registry, &mut out).and_then(|()| out.flush())?;
+    snapshot_file::write(head, registry, keys, &mut out).and_then(|()| out.flush())?;
     drop(out);
     file.sync_all()?;
     file.rewind()?;
-    verify(&file)?;
+    verify(&file, keys)?;
     Ok(file)
 }
 
-fn verify(file: &File) -> io::Result<()> {
-    let verified = inspect_snapshot(&mut BufReader::with_capacity(BUFFER_BYTES, file)).map(drop);
+fn verify(file: &File, keys: &SecretsKeys) -> io::Result<()> {
+    let verified = inspect_snapshot(&mut BufReader::with_capacity(BUFFER_BYTES, file), keys).map(drop);
     verified.map_err(|error| io::Error::other(format!("the file failed its verification: {error}")))
 }
 
@@ -261,5 +313,57 @@ impl Write for SparingWriter<'_> {
 
     fn flush(&mut self) -> io::Result<()> {
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const HOUR: u64 = 3_600_000_000;
+
+    /// Takes a backup if it is due, and returns all names from the index on, by modification time.
+    fn save(backups: &Backups, index: u64, hour: u64, access_digest: u64) -> Vec<String> {
+        let mut head = Head::default();
+        (head.origin.index, head.origin.taken_at, head.access_digest) = (index, hour * HOUR, access_digest);
+        backups.save_if_due("m-", &head, &Registry::default()).unwrap();
+        let by_name = list(&backups.settings.directory, "m-").unwrap();
+        assert!(by_name.is_sorted_by_key(|it| it.metadata().unwrap().modified().unwrap()));
+        let describe = |file: &PathBuf| {
+            let index = read_head(&mut File::open(file).unwrap()).unwrap().0.origin.index;
+            format!("{index}{}", if is_extra(file) { " extra" } else { "" })
+        };
+        by_name.iter().map(describe).collect()
+    }
+
+    fn backups(directory: &Path) -> Arc<Backups> {
+        let settings = BackupSettings {
+            kept: 2,
+            ..BackupSettings::new(directory.to_owned())
+        };
+        Backups::new(settings, SecretsKeys::default(), &Seams::real()).unwrap()
+    }
+
+    #[test]
+    fn the_last_backup_has_the_latest_state_after_the_clock_was_ahead() {
+        let directory = tempfile::tempdir().unwrap();
+        let backups = backups(directory.path());
+        assert_eq!(save(&backups, 8, 9000, 0), ["8"]);
+        assert_eq!(save(&backups, 9, 9001, 0), ["8", "9"]);
+        assert_eq!(save(&backups, 10, 100, 0), ["8", "9"]);
+        assert_eq!(save(&backups, 11, 101, 0), ["9", "11"]);
+        assert_eq!(save(&backups, 12, 102, 0), ["11", "12"]);
+    }
+
+    #[test]
+    fn a_loss_of_access_is_saved_at_once_and_displaces_no_scheduled_backup() {
+        let directory = tempfile::tempdir().unwrap();
+        let backups = backups(directory.path());
+        save(&backups, 1, 1, 0);
+        assert_eq!(save(&backups, 2, 2, 0), ["1", "2"]);
+        assert_eq!(save(&backups, 3, 2, 0), ["1", "2"]);
+        assert_eq!(save(&backups, 4, 2, 7), ["1", "2", "4 extra"]);
+        assert_eq!(save(&backups, 5, 2, 8), ["1", "2", "5 extra"]);
+        assert_eq!(save(&backups, 6, 3, 8), ["2", "6"]);
     }
 }

@@ -5,7 +5,10 @@
 //! ```
 //! Integers are little-endian. The registry brings checksums of its own and a hash over everything, so that the file is whole or
 //! refused. Fields may be added to the head; the version changes only when older programs must not read the file.
+//!
+//! In version 2, which masters with a `--secrets_key` write, the registry is [`encrypted`].
 
+mod encrypted;
 mod stopped;
 #[cfg(test)]
 mod tests;
@@ -15,14 +18,18 @@ use std::io::{self, Read, Write};
 use master_core::Registry;
 use master_core::registry::{Contents, SnapshotError};
 use master_core::version::TooOld;
+use seams::Seams;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
+use self::encrypted::{Cipher, Decrypting, Encryption};
 pub use self::stopped::{ReadStoppedError, read_stopped, replay_stopped, save_stopped};
+use crate::SecretsKeys;
 use crate::actor::Context;
 
 const MAGIC: [u8; 8] = *b"MESORAFT";
-const VERSION: u32 = 1;
+const PLAIN: u32 = 1;
+const VERSION: u32 = 2;
 /// Longest head read: a few names and numbers.
 const HEAD_BYTES_MAX: u32 = 64 << 10;
 
@@ -47,14 +54,47 @@ pub struct SnapshotHead {
     pub version: String,
 }
 
-/// The head as it is stored. [`SnapshotHead`] is released, and cannot grow.
-#[derive(Serialize, Deserialize)]
+/// The head as it is stored.
+#[derive(Default, Serialize, Deserialize)]
 pub(crate) struct Head {
     #[serde(flatten)]
     pub(crate) origin: SnapshotHead,
     /// A restore keeps the cluster version.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) holds_version: bool,
+    /// See [`enrollment::Directory::access_digest`].
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub(crate) access_digest: u64,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    encryption: Option<Encryption>,
+}
+
+fn is_zero(number: &u64) -> bool {
+    *number == 0
+}
+
+impl Head {
+    /// For a file that the first of `keys` encrypts, if there is one.
+    fn new(origin: SnapshotHead, holds_version: bool, registry: &Registry, keys: &SecretsKeys, seams: &Seams) -> Head {
+        Head {
+            origin,
+            holds_version,
+            access_digest: registry.enrollment().access_digest(),
+            encryption: keys.first_id().map(|key| Encryption {
+                key: key.to_owned(),
+                salt: seams.random_uuid(),
+            }),
+        }
+    }
+
+    /// `None` for a plain file. `text` is the head as it is stored.
+    fn cipher(&self, text: Vec<u8>, keys: &SecretsKeys) -> Result<Option<Cipher>, SnapshotFileError> {
+        let cipher = |Encryption { key, salt }: &Encryption| match keys.for_snapshots(key) {
+            Some(cipher) => Ok(Cipher::new(cipher, *salt, text)),
+            None => Err(SnapshotFileError::NeedsKey(key.clone())),
+        };
+        self.encryption.as_ref().map(cipher).transpose()
+    }
 }
 
 /// Why a file cannot be used as a snapshot.
@@ -77,6 +117,12 @@ pub enum SnapshotFileError {
     /// Its cluster has left this program behind.
     #[error(transparent)]
     TooOld(#[from] TooOld),
+    /// It is encrypted with the key of this id.
+    #[error(
+        "it is encrypted with the key {0:.8}, which --secrets_key lacks: pass the key file of the masters that wrote it, \
+         by default /etc/mesoraft/secrets.key"
+    )]
+    NeedsKey(String),
     /// It is not what was written.
     #[error("it is damaged or truncated: {0}")]
     Damaged(String),
@@ -86,6 +132,7 @@ impl From<io::Error> for SnapshotFileError {
     fn from(error: io::Error) -> Self {
         match error.kind() {
             io::ErrorKind::UnexpectedEof => SnapshotFileError::Damaged("its end is missing".to_owned()),
+            io::ErrorKind::InvalidData => SnapshotFileError::Damaged(error.to_string()),
             _ => SnapshotFileError::Read(error),
         }
     }
@@ -121,46 +168,119 @@ pub(crate) async fn current_snapshot(context: &Context) -> Result<(Head, Registr
         version: crate::version::VERSION.to_owned(),
     };
     let holds_version = !context.log.version_holders().is_empty();
-    Ok((Head { origin, holds_version }, published.registry.clone()))
+    let (registry, keys) = (published.registry.clone(), &context.config.secrets_keys);
+    // A restore needs the key of the authority anyway.
+    let of_authority = registry
+        .enrollment()
+        .authority()
+        .ok()
+        .and_then(|it| keys.key_of(&it.sealed));
+    let key = of_authority.or_else(|| crate::security::secrets::shared_key(context));
+    let head = Head::new(
+        origin,
+        holds_version,
+        &registry,
+        key.as_ref().unwrap_or(keys),
+        &context.seams,
+    );
+    Ok((head, registry))
 }
 
-/// Writes a snapshot. Errors: those of `out`.
-pub fn write_snapshot(head: &SnapshotHead, registry: &Registry, out: &mut dyn Write) -> io::Result<()> {
-    let head = Head {
-        origin: head.clone(),
-        holds_version: false,
-    };
-    write(&head, registry, out)
+/// Writes a snapshot, which the first of `keys` encrypts if there is one. Errors: those of `out`.
+pub fn write_snapshot(
+    head: &SnapshotHead,
+    registry: &Registry,
+    keys: &SecretsKeys,
+    out: &mut dyn Write,
+) -> io::Result<()> {
+    write(
+        &Head::new(head.clone(), false, registry, keys, &Seams::real()),
+        registry,
+        keys,
+        out,
+    )
 }
 
-pub(crate) fn write(head: &Head, registry: &Registry, out: &mut dyn Write) -> io::Result<()> {
-    let head = serde_json::to_vec(head)?;
-    let length = u32::try_from(head.len()).map_err(io::Error::other)?;
+/// A head serves for one registry only, because its salt makes the nonces.
+pub(crate) fn write(head: &Head, registry: &Registry, keys: &SecretsKeys, out: &mut dyn Write) -> io::Result<()> {
+    let text = serde_json::to_vec(head)?;
+    let length = u32::try_from(text.len()).map_err(io::Error::other)?;
     out.write_all(&MAGIC)?;
-    out.write_all(&VERSION.to_le_bytes())?;
+    out.write_all(&head.encryption.as_ref().map_or(PLAIN, |_| VERSION).to_le_bytes())?;
     out.write_all(&length.to_le_bytes())?;
-    out.write_all(&crc32fast::hash(&head).to_le_bytes())?;
-    out.write_all(&head)?;
-    registry.write_to(out)
+    out.write_all(&crc32fast::hash(&text).to_le_bytes())?;
+    out.write_all(&text)?;
+    match head.cipher(text, keys).map_err(io::Error::other)? {
+        Some(cipher) => encrypted::write(cipher, registry, out),
+        None => registry.write_to(out),
+    }
+}
+
+/// What a snapshot holds.
+#[derive(Debug)]
+pub struct Inspection {
+    /// Where it comes from.
+    pub head: SnapshotHead,
+    /// How much is in it.
+    pub contents: Contents,
+    /// The id of the key that encrypts it.
+    pub key: Option<String>,
+    /// False if only its checksums were verified, for lack of that key.
+    pub is_opened: bool,
 }
 
 /// Reads a snapshot to its end, checks it, and says what is in it. Takes little memory, however large it is.
-pub fn inspect_snapshot(input: &mut dyn Read) -> Result<(SnapshotHead, Contents), SnapshotFileError> {
-    let head = read_head(input)?.origin;
-    let contents = Contents::read_from(input)?;
-    if input.read(&mut [0])? != 0 {
-        return Err(SnapshotFileError::Damaged("it has trailing data".to_owned()));
+pub fn inspect_snapshot(input: &mut dyn Read, keys: &SecretsKeys) -> Result<Inspection, SnapshotFileError> {
+    let (head, text) = read_head(input)?;
+    let (contents, is_opened) = match head.cipher(text, keys) {
+        Ok(cipher) => {
+            let mut registry = registry_in(input, cipher);
+            let contents = Contents::read_from(&mut registry)?;
+            (expect_end(&mut registry).map(|()| contents)?, true)
+        }
+        Err(_) => (encrypted::skim(input)?, false),
+    };
+    expect_end(input)?;
+    Ok(Inspection {
+        head: head.origin,
+        contents,
+        key: head.encryption.map(|it| it.key),
+        is_opened,
+    })
+}
+
+fn expect_end(input: &mut dyn Read) -> Result<(), SnapshotFileError> {
+    match input.read(&mut [0])? {
+        0 => Ok(()),
+        _ => Err(SnapshotFileError::Damaged("it has trailing data".to_owned())),
     }
-    Ok((head, contents))
 }
 
 /// Reads a whole snapshot into memory.
-pub fn read_snapshot(input: &mut dyn Read) -> Result<(SnapshotHead, Registry), SnapshotFileError> {
-    Ok((read_head(input)?.origin, Registry::read_from(input)?))
+pub fn read_snapshot(input: &mut dyn Read, keys: &SecretsKeys) -> Result<(SnapshotHead, Registry), SnapshotFileError> {
+    let (head, mut registry) = open(input, keys)?;
+    Ok((head.origin, Registry::read_from(&mut registry)?))
 }
 
-/// Reads what stands before the registry.
-pub(crate) fn read_head(input: &mut dyn Read) -> Result<Head, SnapshotFileError> {
+/// The head, and a reader of the registry.
+pub(crate) fn open<'a>(
+    input: &'a mut dyn Read,
+    keys: &SecretsKeys,
+) -> Result<(Head, Box<dyn Read + 'a>), SnapshotFileError> {
+    let (head, text) = read_head(input)?;
+    let cipher = head.cipher(text, keys)?;
+    Ok((head, registry_in(input, cipher)))
+}
+
+fn registry_in<'a>(input: &'a mut dyn Read, cipher: Option<Cipher>) -> Box<dyn Read + 'a> {
+    match cipher {
+        Some(cipher) => Box::new(Decrypting::new(cipher, input)),
+        None => Box::new(input),
+    }
+}
+
+/// Reads what stands before the registry. Returns the head's text too.
+pub(crate) fn read_head(input: &mut dyn Read) -> Result<(Head, Vec<u8>), SnapshotFileError> {
     let mut magic = Vec::new();
     input.take(MAGIC.len() as u64).read_to_end(&mut magic)?;
     if magic != MAGIC {
@@ -183,7 +303,13 @@ pub(crate) fn read_head(input: &mut dyn Read) -> Result<Head, SnapshotFileError>
             "the checksum of its header is wrong".to_owned(),
         ));
     }
-    serde_json::from_slice(&head).map_err(|error| SnapshotFileError::Damaged(format!("its header: {error}")))
+    match serde_json::from_slice::<Head>(&head) {
+        Ok(parsed) if parsed.encryption.is_some() == (version == VERSION) => Ok((parsed, head)),
+        Ok(_) => Err(SnapshotFileError::Damaged(format!(
+            "its header does not fit format {version}"
+        ))),
+        Err(error) => Err(SnapshotFileError::Damaged(format!("its header: {error}"))),
+    }
 }
 
 /// Whether a file that begins like this is to be read as a snapshot.

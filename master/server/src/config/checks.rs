@@ -128,7 +128,9 @@ impl MasterConfig {
             self.weights.clear();
             self.warnings.push(format!("{error}; the flag is ignored"));
         }
-        self.warnings.extend(crate::http::firewall_warnings(&self.firewall));
+        let of_firewall = crate::http::check_firewall(&self.firewall);
+        self.warnings
+            .extend(of_firewall.map_err(|problem| ConfigError::new("firewall_rules", problem))?);
         self.warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
         Ok(())
     }

@@ -26,6 +26,9 @@ impl MasterConfig {
         );
         words.extend(self.require_agent_domain.then_some(" --require_agent_domain"));
         words.extend(self.whitelist.is_some().then_some(" --whitelist"));
+        if let Some(requirement) = self.former_requirement {
+            words += &format!(" --former_requirement={requirement}");
+        }
         if !self.firewall.is_empty() {
             words += &format!(
                 " --firewall_rules={:016x}",
@@ -82,7 +85,7 @@ impl MasterConfig {
             heartbeat_interval propose_timeout raft_election_max raft_election_min raft_heartbeat registry_gc_interval
             replace_voter_after
         }
-        show! { |it| Option::map(it, text) => advertise_ip advertise_port hostname rate_limits }
+        show! { |it| Option::map(it, text) => advertise_ip advertise_port former_requirement hostname rate_limits }
         show! { |it: Option<PathBuf>| it.as_deref().map(path) => credentials external_log_file whitelist work_dir }
         let members = self
             .initial_cluster

@@ -9,6 +9,7 @@ use std::time::Duration;
 use arc_swap::ArcSwapOption;
 use xxhash_rust::xxh3::xxh3_64;
 
+use super::ConfigError;
 use crate::actor::Context;
 use crate::replication::agreement::Description;
 
@@ -26,12 +27,16 @@ pub(crate) struct Whitelist {
 }
 
 impl Whitelist {
-    pub(crate) fn open(file: Option<&Path>) -> Arc<Self> {
+    /// Errors: the file cannot be read. Without it, every agent would be offered.
+    pub(crate) fn open(file: Option<&Path>) -> Result<Arc<Self>, ConfigError> {
         let whitelist = Arc::new(Whitelist::default());
         if let Some(file) = file {
-            whitelist.update(file, user_file::read(file, user_file::Kind::FlagValue));
+            let text = user_file::read(file, user_file::Kind::FlagValue);
+            let text = text
+                .map_err(|error| ConfigError::new("whitelist", format!("cannot read {}: {error}", file.display())))?;
+            whitelist.update(file, Ok(text));
         }
-        whitelist
+        Ok(whitelist)
     }
 
     pub(crate) async fn follow(context: Arc<Context>, file: PathBuf) {
@@ -48,12 +53,8 @@ impl Whitelist {
 
     fn update(&self, file: &Path, text: io::Result<String>) {
         let hostnames = text.as_deref().map(parse).map_err(|error| {
-            let consequence = match self.hostnames() {
-                Some(_) => "the last list stays in force",
-                None => "every agent is offered",
-            };
             Arc::new(format!(
-                "cannot read --whitelist={}, so {consequence}: {error}",
+                "cannot read --whitelist={}, so the last list stays in force: {error}",
                 file.display()
             ))
         });

@@ -137,6 +137,6 @@ fn roles_and_frameworks_that_the_reader_may_not_see_are_not_named() {
         (verdict.text.contains("db"), verdict.framework.is_some())
     };
     assert_eq!(named(Rights::default()), (true, true));
-    let (acls, _) = authorization::Acls::parse(br#"{"permissive":false}"#).unwrap();
+    let acls = authorization::Acls::parse(br#"{"permissive":false}"#).unwrap();
     assert_eq!(named(Rights::new(Some(&acls.into()), None)), (false, false));
 }

@@ -57,10 +57,6 @@ fn warnings(context: &Context, rights: &Rights) -> Vec<Finding> {
     all.add(Topic::TwoClusters, context.log.other_cluster());
     all.add(Topic::Zone, agreement::zone_warning(context));
     all.add(Topic::SettingMistake, context.whitelist.warning());
-    all.add(
-        Topic::SettingMistake,
-        context.acls.load().as_ref().and_then(|it| it.warning()),
-    );
     all.add(Topic::SettingMistake, context.authentication.principals.warnings());
     all.add(Topic::Authority, context.authentication.identities.warning());
     all.add(

@@ -13,5 +13,5 @@ pub(crate) mod shared;
 mod tests;
 mod web;
 
-pub(crate) use routes::firewall_warnings;
+pub(crate) use routes::check_firewall;
 pub(crate) use service::Edge;

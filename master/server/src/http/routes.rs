@@ -100,8 +100,8 @@ impl Route {
     }
 }
 
-pub(crate) fn firewall_warnings(firewall: &libprocess::Firewall) -> Vec<String> {
-    firewall.warnings(&routes())
+pub(crate) fn check_firewall(firewall: &libprocess::Firewall) -> Result<Vec<String>, String> {
+    firewall.check(&routes())
 }
 
 /// Every route of a master.

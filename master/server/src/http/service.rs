@@ -30,7 +30,7 @@ use crate::http::shared::{gateway, guard, redirect};
 use crate::leadership::peers::names;
 use crate::leadership::unavailable;
 use crate::relay;
-use crate::security::authentication::Realm;
+use crate::security::authentication::{Proved, Realm};
 use crate::security::migration::usage::Lack;
 
 /// Pause before this replica is asked again after it has answered that another leads and does not yet know who.
@@ -61,14 +61,23 @@ impl Edge {
         }
     }
 
-    fn authenticate(&self, route: Route, request: &HttpRequest) -> Result<Option<Arc<str>>, HttpResponse> {
+    fn authenticate(&self, route: Route, request: &HttpRequest) -> Result<Option<Proved>, HttpResponse> {
         let authentication = &self.context.authentication;
-        match authentication.principal_of(route.realm(), request)? {
+        let proved = match authentication.principal_of(route.realm(), request)? {
             // A Kubernetes cluster runs its administrator's tasks, as a framework would.
-            None if route == Route::KubernetesAuthorize => authentication.principal_of(Some(Realm::Scheduler), request),
-            None if route == Route::Enrollment => Ok(authentication.verify(request.headers.get("Authorization"))),
-            principal => Ok(principal),
+            None if route == Route::KubernetesAuthorize => {
+                authentication.principal_of(Some(Realm::Scheduler), request)?
+            }
+            None if route == Route::Enrollment => authentication.verify(request.headers.get("Authorization")),
+            proved => proved,
+        };
+        // The former masters would not have let this client in, so only what the new ones have issued counts.
+        if proved.as_ref().is_some_and(|it| it.is_issued)
+            || !self.context.migration_usage.lacks_certificate(request.peer)
+        {
+            return Ok(proved);
         }
+        route.realm().map_or(Ok(None), |realm| Err(realm.unauthorized()))
     }
 
     /// A master that lags or replays its log may not know an identity yet, and clients do not retry after a `401`.
@@ -76,7 +85,7 @@ impl Edge {
         &self,
         route: Route,
         request: &HttpRequest,
-    ) -> Result<Option<Arc<str>>, HttpResponse> {
+    ) -> Result<Option<Proved>, HttpResponse> {
         match self.context.log.read_barrier().await {
             Ok(_) => self.authenticate(route, request),
             Err(_) => Err(unavailable(
@@ -399,6 +408,9 @@ impl Service for Edge {
 
     fn deliver_with_token(&self, message: Message, token: Option<Token>) -> BoxFuture<'_, ()> {
         Box::pin(async move {
+            if self.context.migration_usage.drops(&message) {
+                return self.context.metrics.dropped_message();
+            }
             if self.context.authentication.migration.is_in_progress() {
                 self.context.migration_usage.note_message(&message);
             }

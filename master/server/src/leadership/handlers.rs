@@ -80,7 +80,7 @@ handler! {
     /// Decides what a peer has proved and may do.
     Authorizer from authorizer of FrameworkHandler, RevocationHandler, OperationHandler, LaunchHandler,
         RegistrationHandler;
-    reads { context, registry, sessions, senders }
+    reads { context, registry, frameworks, sessions, senders }
     writes {}
 }
 

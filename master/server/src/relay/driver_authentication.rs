@@ -95,6 +95,12 @@ impl Authentications {
         context.authentication.standing(&self.sessions, &qualify(from, message))
     }
 
+    /// Whether that is the password of an identity.
+    pub(super) fn is_issued(&self, context: &Context, from: &Upid, message: &Message) -> bool {
+        let proof = self.sessions.proof(&qualify(from, message));
+        proof.is_some_and(|it| context.authentication.is_issued(it))
+    }
+
     /// Revokes `session` when the secret that the sender of a message has proved is removed.
     pub(super) fn watch(&self, context: &Context, from: &Upid, message: &Message, session: &PeerClosed) {
         if context.authenticates_drivers()

@@ -330,7 +330,11 @@ impl Drivers {
         let local = self.relay.settings.local.as_ref();
         let loan = (local.filter(|_| standing == Standing::Unproved))
             .and_then(|it| it.lend_to_driver(&self.context, from, message));
-        let standing = (loan.as_ref()).map_or(standing, |it| Standing::Proved(it.principal.clone()));
+        let standing = (loan.as_ref()).map_or(standing, |it| Standing::Proved(it.proved.principal.clone()));
+        let is_issued = (loan.as_ref()).map_or_else(
+            || self.authentications.is_issued(&self.context, from, message),
+            |it| it.proved.is_issued,
+        );
         let watch = |has_left: &PeerClosed| match loan {
             Some(loan) => has_left.valid_while(loan.is_valid),
             None => self.authentications.watch(&self.context, from, message, has_left),
@@ -352,6 +356,7 @@ impl Drivers {
             open: Open {
                 subscribe,
                 principal: principal.clone(),
+                is_listed: !is_issued,
                 peer: from.address.to_string(),
                 driver: Some(from.to_string()),
                 force,

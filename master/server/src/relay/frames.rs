@@ -51,6 +51,9 @@ pub(super) struct Open {
     pub(super) rank: Option<Rank>,
     #[prost(message, required, tag = "7")]
     pub(super) attempt: Attempt,
+    /// The principal's password is from `--credentials`, and not that of an identity.
+    #[prost(bool, tag = "8")]
+    pub(super) is_listed: bool,
 }
 
 /// Orders the tunnels of one session, which may reach the leader in any order.

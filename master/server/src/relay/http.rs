@@ -80,6 +80,7 @@ impl Relay {
             open: Open {
                 subscribe: call.call.subscribe.unwrap_or_default(),
                 principal: call.principal.clone(),
+                is_listed: !call.is_issued,
                 peer: call.peer.to_string(),
                 force: true,
                 ..Open::default()

@@ -2,7 +2,6 @@
 
 use std::net::{IpAddr, SocketAddr};
 use std::panic::{RefUnwindSafe, UnwindSafe};
-use std::sync::Arc;
 
 use credentials::{Credential, ExposeSecret, basic_authorization};
 use libprocess::{Headers, HttpRequest, Message, Upid};
@@ -59,7 +58,7 @@ impl LocalClients {
         let authorization = basic_authorization(credential);
         let verify = move || authentication.verify(Some(authorization.expose_secret()));
         Some(Loan {
-            principal: verify().filter(|_| borrows)?,
+            proved: verify().filter(|_| borrows)?,
             is_valid: Box::new(move || verify().is_some()),
         })
     }
@@ -67,7 +66,7 @@ impl LocalClients {
 
 /// The lent identity, as a driver has it.
 pub(super) struct Loan {
-    pub(super) principal: Arc<str>,
+    pub(super) proved: crate::security::authentication::Proved,
     /// False once the identity is revoked.
     pub(super) is_valid: Box<dyn Fn() -> bool + Send + Sync>,
 }

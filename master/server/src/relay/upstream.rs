@@ -58,6 +58,7 @@ struct Upstream {
     tunnel: Tunnel,
     relayed: Arc<Relayed>,
     principal: Option<String>,
+    is_issued: bool,
     /// Closed on drop, which disconnects the framework.
     closed: PeerClosed,
     stream_id: Option<String>,
@@ -94,6 +95,7 @@ async fn subscribe(context: Arc<Context>, mut tunnel: Tunnel, next_rank: Rank) -
         tunnel,
         relayed,
         principal: open.principal.clone(),
+        is_issued: open.principal.is_some() && !open.is_listed,
         closed: PeerClosed::new(),
         stream_id: None,
         framework_id: None,
@@ -215,6 +217,7 @@ impl Upstream {
             call,
             stream_id: self.stream_id.clone(),
             principal: self.principal.clone(),
+            is_issued: self.is_issued,
             peer: parse_peer(peer)?,
             media_type: MediaType::Protobuf,
             closed: self.closed.clone(),

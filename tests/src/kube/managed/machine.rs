@@ -82,6 +82,7 @@ impl Switch {
         ] {
             process.set_flag(flag, value);
         }
+        process.set_env("MESOS_INSECURE", "true");
         Ok(machine)
     }
 }

@@ -91,6 +91,7 @@ fn tied(folder: &Path, name: &str, command: &Command) -> Node {
 
 fn service(folder: &Path, name: &str, program: &Path, words: &str) -> Node {
     let mut process = tied(folder, name, Command::new(program).args(words.split(' ')));
+    process.set_env("MESOS_INSECURE", "true");
     process.set_flag("work_dir", &folder.join(name).display().to_string());
     process.set_flag("secrets_key", &folder.join("secrets.key").display().to_string());
     process

@@ -20,6 +20,7 @@ cp /mnt/mesoraft-agent.service /etc/systemd/system
 cat /mnt/agent - >/etc/mesoraft/agent <<END
 MESOS_MASTER=10.213.0.1:5050,10.213.0.1:5051,10.213.0.1:5052
 MESOS_IP=10.213.0.11
+MESOS_INSECURE=true
 MESOS_HOSTNAME=agent-1
 MESOS_RESOURCES=cpus:2;mem:2048
 END

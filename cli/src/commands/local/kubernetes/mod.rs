@@ -1,6 +1,7 @@
 //! `mesoraft local --kubernetes`: chooses the kind of nodes and the source of the programs.
 
 mod combined;
+mod etcd;
 mod managed;
 mod task_mode;
 

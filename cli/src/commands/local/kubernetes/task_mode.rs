@@ -25,23 +25,27 @@ pub(super) async fn add(plan: &mut Plan, data: &Path, downloads: &Mirrored, flag
         .arg(&downloads.etcd_archive)
         .current_dir(data.join("bin"));
     run(unpack.args(["--no-same-owner", "--strip-components=1", "--wildcards", "*/etcd"])).await?;
-    let mut add = |folder: &Path, name, port, flags: &str| {
+    let mut add = |folder: &Path, name, port, flags: &str, further: Vec<String>| {
         let flags = flags
             .split(' ')
             .map(|flag| flag.replace("DATA", &data.display().to_string()));
         let mut process = member(data, name, port, Vec::new());
         tie(
             &mut process,
-            std::iter::once(folder.join(name).display().to_string()).chain(flags),
+            std::iter::once(folder.join(name).display().to_string())
+                .chain(flags)
+                .chain(further),
         );
         plan.members.push(process);
     };
-    let [etcd_url, peer_url] = [etcd, peers].map(|port| format!("http://127.0.0.1:{port}"));
-    let etcd_flags = format!(
-        "--data-dir=DATA/etcd --listen-client-urls={etcd_url} --advertise-client-urls={etcd_url} --log-level=warn \
-         --listen-peer-urls={peer_url} --initial-advertise-peer-urls={peer_url} --initial-cluster=default={peer_url}"
+    let [of_etcd, to_etcd] = super::etcd::flags(data, etcd, peers)?;
+    add(
+        &data.join("bin"),
+        "etcd",
+        etcd,
+        "--data-dir=DATA/etcd --log-level=warn",
+        of_etcd,
     );
-    add(&data.join("bin"), "etcd", etcd, &etcd_flags);
     let serving = |port| format!("--bind-address=127.0.0.1 --secure-port={port} --cert-dir=DATA/certificates");
     let (first, last) = flags.node_port_range;
     // This plugin mounts a token into every pod, which agents can do only as root.
@@ -51,14 +55,14 @@ pub(super) async fn add(plan: &mut Plan, data: &Path, downloads: &Mirrored, flag
         "ServiceAccount"
     };
     let api_flags = format!(
-        "{} --etcd-servers={etcd_url} --advertise-address=127.0.0.1 --endpoint-reconciler-type=none \
+        "{} --advertise-address=127.0.0.1 --endpoint-reconciler-type=none \
          --token-auth-file=DATA/tokens.csv --authorization-mode=RBAC --allow-privileged \
          --service-account-issuer=https://kubernetes.default.svc --service-account-key-file=DATA/{SIGNING_KEY} \
          --service-account-signing-key-file=DATA/{SIGNING_KEY} --disable-admission-plugins={disabled} \
          --service-cluster-ip-range=10.0.0.0/24 --service-node-port-range={first}-{last}",
         serving(api)
     );
-    add(&downloads.programs, "kube-apiserver", api, &api_flags);
+    add(&downloads.programs, "kube-apiserver", api, &api_flags, to_etcd);
     let controller_flags = format!(
         "{} --kubeconfig=DATA/kubeconfig --leader-elect=false --kube-api-qps=200 --kube-api-burst=400 \
          --service-account-private-key-file=DATA/{SIGNING_KEY} --root-ca-file=DATA/certificates/apiserver.crt",
@@ -69,6 +73,7 @@ pub(super) async fn add(plan: &mut Plan, data: &Path, downloads: &Mirrored, flag
         "kube-controller-manager",
         controllers,
         &controller_flags,
+        Vec::new(),
     );
     plan.members.push(framework(plan, data, ports[4], ports[5]));
     Ok(())

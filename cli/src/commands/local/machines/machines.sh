@@ -107,6 +107,9 @@ $(routes "$count" "$number")
 END
   nsenter --target "$switch" --net ip link set port$$ master br0 up
   echo 1 >/proc/sys/net/ipv4/ip_forward
+  # Masters and agents look up the user of each client in these namespaces. The host's processes are hidden from a machine.
+  ln -sfT /proc/$$/ns/net "$here/networks/machine-$number"
+  exec 9<"/proc/$owner/ns/net"
   exec unshare --cgroup sh "$0" power_on "$owner" "$group" "$number" "$@"
 }
 
@@ -123,6 +126,8 @@ power_on() {
 mounts() {
   mkdir -p "$disk/lib" "$disk/log"
   mount -t tmpfs tmpfs /run
+  mkdir /run/networks
+  ln -s /proc/1/fd/9 /run/networks/host
   mount --bind "$disk/lib" /var/lib
   mount --bind "$disk/log" /var/log
   # Mounted anew, a hierarchy has the machine's group as its root.

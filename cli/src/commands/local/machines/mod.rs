@@ -24,6 +24,8 @@ const INTERFACE: &str = "mesoraft0";
 const LOOPBACK: &str = "127.0.0.1";
 /// Its presence marks a folder as that of a cluster with kubelets.
 pub(super) const SCRIPT: &str = "machines.sh";
+/// Below the control plane's folder on the host, and below `/run` on a machine. See `--local_networks`.
+const NETWORKS: &str = "networks";
 /// Programs, and the Debian packages that bring them.
 const NEEDS: [(&str, &str); 8] = [
     ("curl", "curl"),
@@ -132,6 +134,7 @@ impl Machines {
         let count = plan.of_kind(Kind::Agent).count();
         files::write(data, SCRIPT, include_str!("machines.sh"))?;
         files::link(data, "own-images", images)?;
+        crate::private::create_directory(&data.join(NETWORKS))?;
         run(Command::new("sh").args(step(data, "images"))).await?;
         let mut switch = Command::new("unshare")
             .args(["--net", "sh"])
@@ -187,7 +190,12 @@ impl Machines {
             member
                 .args
                 .iter_mut()
+                .filter(|argument| member.name != "etcd" && !argument.starts_with("--etcd-"))
                 .for_each(|argument| *argument = argument.replace(LOOPBACK, HOST));
+            if member.kind == Kind::Master || member.name == "manager" {
+                let networks = self.data.join(NETWORKS);
+                member.args.push(format!("--local_networks={}", networks.display()));
+            }
             if member.kind == Kind::Agent {
                 number += 1;
                 let ip = format!("{NETWORK}.{}", 10 + number);
@@ -204,6 +212,7 @@ impl Machines {
                 command.extend([
                     format!("--ip={ip}"),
                     format!("--hostname={}", member.name),
+                    format!("--local_networks=/run/{NETWORKS}"),
                     "--isolation=cgroups/cpu,cgroups/mem".to_owned(),
                 ]);
                 tie(member, command);
@@ -220,9 +229,11 @@ impl Machines {
     }
 }
 
-/// Keeps an address on 127.0.0.1 working, which is the default of every command.
+/// Keeps an address on 127.0.0.1 working, which is the default of every command. The target takes all its clients for
+/// this process's user.
 async fn forward(listener: TcpListener, target: String) {
-    while let Ok((mut near, _)) = listener.accept().await {
+    let gate = seams::Gate::default();
+    while let Ok((mut near, _)) = gate.accept(&listener).await {
         let target = target.clone();
         // The caller learns of a failure by its closed connection.
         seams::spawn(async move { copy_bidirectional(&mut near, &mut TcpStream::connect(target).await?).await });

@@ -24,7 +24,7 @@ const HIDDEN: [(&str, &[&str]); 2] = [
 
 impl Service<'_> {
     /// Outside the work directory, which operators delete to start over.
-    pub(super) fn default_backup_dir(&self) -> PathBuf {
+    pub(in crate::commands::setup) fn default_backup_dir(&self) -> PathBuf {
         self.machine.path(match self.role {
             Role::Master => "var/backups/mesoraft",
             _ => "var/backups/mesoraft-kubernetes-manager",
@@ -36,7 +36,7 @@ impl Service<'_> {
         Some(Path::new("/").join(self.settings.effective("backup_dir")?))
     }
 
-    pub(super) fn prepare_directories(&self) -> Result<()> {
+    pub(in crate::commands::setup) fn prepare_directories(&self) -> Result<()> {
         let confinement = self.machine.has_systemd().then(|| Confinement::of(&self.unit()));
         let (confinement, file) = (confinement.transpose()?, self.machine.etc(self.role.name()));
         let mut directories = Vec::new();

@@ -3,7 +3,7 @@
 use std::io::Read;
 use std::sync::Arc;
 
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
 use super::SnapshotError;
 use super::records::RecordReader;
@@ -11,7 +11,8 @@ use crate::registry::record::Record;
 use crate::timestamp::Timestamp;
 
 /// How much of what a snapshot holds.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
 pub struct Contents {
     /// First part of the ids that the cluster gave.
     pub cluster_id: Option<Arc<str>>,

@@ -17,8 +17,9 @@ use replicated_log::COMMAND_BYTES_MAX;
 use seams::Blocking;
 use tokio::sync::mpsc;
 
+use crate::SecretsKeys;
 use crate::backup::producer;
-use crate::backup::snapshot_file::{SnapshotFileError, SnapshotHead, inspect_snapshot, read_head};
+use crate::backup::snapshot_file::{Inspection, SnapshotFileError, SnapshotHead, inspect_snapshot, open};
 
 /// Bytes read at once.
 const BUFFER_BYTES: usize = 1 << 20;
@@ -31,6 +32,7 @@ const PART_OVERHEAD_BYTES: usize = 1 << 10;
 pub(super) struct Snapshot {
     /// Stays the same when another file gets its name.
     file: Arc<File>,
+    keys: SecretsKeys,
     head: SnapshotHead,
     pub(super) holds_version: bool,
     agents: u64,
@@ -43,11 +45,12 @@ pub(super) struct Snapshot {
 }
 
 impl Snapshot {
-    pub(super) fn read(file: File, part_bytes: usize) -> Result<Self, SnapshotFileError> {
+    pub(super) fn read(file: File, keys: &SecretsKeys, part_bytes: usize) -> Result<Self, SnapshotFileError> {
         let file = Arc::new(file);
-        let (head, contents) = inspect_snapshot(&mut reader(&file))?;
+        let holds_version = open(&mut reader(&file), keys)?.0.holds_version;
+        let Inspection { head, contents, .. } = inspect_snapshot(&mut reader(&file), keys)?;
         let mut parts = Vec::new();
-        each_part(&file, part_bytes, |part| {
+        each_part(&file, keys, part_bytes, |part| {
             if part.records.len() + PART_OVERHEAD_BYTES > COMMAND_BYTES_MAX {
                 let why = format!(
                     "a record of {} bytes exceeds the log's limit of {COMMAND_BYTES_MAX}",
@@ -59,7 +62,8 @@ impl Snapshot {
             Ok(())
         })?;
         Ok(Snapshot {
-            holds_version: read_head(&mut reader(&file))?.holds_version,
+            holds_version,
+            keys: keys.clone(),
             file,
             head,
             agents: contents.agents,
@@ -78,9 +82,10 @@ impl Snapshot {
     /// Reads the parts on a thread of its own, no faster than they are taken. Ends with an error if the file is no longer what was checked.
     pub(super) fn parts(&self, blocking: Blocking) -> mpsc::Receiver<Result<RestoreState, SnapshotFileError>> {
         let (file, expected, part_bytes) = (self.file.clone(), self.parts.clone(), self.part_bytes);
+        let keys = self.keys.clone();
         producer::spawn(blocking, PARTS_AHEAD, move |emit| {
             let mut checksums = expected.iter();
-            let sent = each_part(&file, part_bytes, |part| {
+            let sent = each_part(&file, &keys, part_bytes, |part| {
                 if checksums.next() != Some(&crc32fast::hash(&part.records)) {
                     return Err(SnapshotFileError::Damaged(
                         "it has changed since it was checked".to_owned(),
@@ -111,11 +116,13 @@ impl fmt::Display for Snapshot {
 
 fn each_part(
     file: &Arc<File>,
+    keys: &SecretsKeys,
     part_bytes: usize,
     mut take: impl FnMut(RestoreState) -> Result<(), SnapshotFileError>,
 ) -> Result<(), SnapshotFileError> {
     let mut input = reader(file);
-    let head = read_head(&mut input)?.origin;
+    let (head, mut input) = open(&mut input, keys)?;
+    let head = head.origin;
     let last = Position {
         term: head.term,
         index: head.index,

@@ -13,6 +13,7 @@ use replicated_log::{StoppedError, StoppedMember};
 use thiserror::Error;
 
 use super::{Head, SnapshotHead};
+use crate::SecretsKeys;
 use crate::backup::completeness;
 use crate::master::LOG_DIRECTORY;
 use crate::replication::state_machine::{self, Logged, ReplicatedRegistry};
@@ -46,15 +47,29 @@ pub fn read_stopped(work_dir: &Path, scratch: &Path) -> Result<(SnapshotHead, Re
 }
 
 /// Writes a snapshot of [`replay_stopped`], with the member's hold on the cluster version. The inner error is
-/// that of `out`, or says that the member holds only a part of its initial state. Blocks.
-pub fn save_stopped(member: StoppedMember, out: &mut dyn io::Write) -> Result<io::Result<()>, ReadStoppedError> {
+/// that of `out`, or says that the member holds only a part of its initial state, or that `keys` lack the cluster's. Blocks.
+pub fn save_stopped(
+    member: StoppedMember,
+    keys: &SecretsKeys,
+    out: &mut dyn io::Write,
+) -> Result<io::Result<()>, ReadStoppedError> {
     let holds_version = member.holds_version();
     let (origin, registry) = replay_stopped(member)?;
     if completeness::is_partial(&registry) {
         let why = "the restore or import of this master is incomplete; keep the file that it began with instead";
         return Ok(Err(io::Error::other(why)));
     }
-    Ok(super::write(&Head { origin, holds_version }, &registry, out))
+    let keys = match registry.enrollment().authority().map(|it| keys.key_of(&it.sealed)) {
+        Ok(Some(key)) => key,
+        Ok(None) => {
+            let why =
+                "it is encrypted with the cluster's key, which a restore needs too; pass that file as --secrets_key";
+            return Ok(Err(io::Error::other(why)));
+        }
+        Err(_) => keys.clone(),
+    };
+    let head = Head::new(origin, holds_version, &registry, &keys, &seams::Seams::real());
+    Ok(super::write(&head, &registry, &keys, out))
 }
 
 /// The state after the last entry of a log that was read or salvaged. Blocks.

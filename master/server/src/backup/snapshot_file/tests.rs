@@ -36,25 +36,66 @@ fn cluster(agents: u16) -> Registry {
     fixture.registry
 }
 
-fn written(registry: &Registry) -> Vec<u8> {
+fn keys() -> SecretsKeys {
+    SecretsKeys::parse("b2xkb2xkb2xkb2xkb2xkb2xkb2xkb2xkb2xkb2xkISE=").unwrap()
+}
+
+fn written_with(keys: &SecretsKeys, registry: &Registry) -> Vec<u8> {
     let mut bytes = Vec::new();
-    write_snapshot(&head(), registry, &mut bytes).unwrap();
+    write_snapshot(&head(), registry, keys, &mut bytes).unwrap();
     bytes
 }
 
-fn inspected(bytes: &[u8]) -> Result<(SnapshotHead, Contents), SnapshotFileError> {
-    inspect_snapshot(&mut &bytes[..])
+fn written(registry: &Registry) -> Vec<u8> {
+    written_with(&keys(), registry)
+}
+
+fn inspected(bytes: &[u8]) -> Result<Inspection, SnapshotFileError> {
+    inspect_snapshot(&mut &bytes[..], &keys())
 }
 
 fn read(name: &Path, bytes: &[u8]) -> Result<InitialState, InitialStateError> {
     std::fs::write(name, bytes).unwrap();
-    InitialState::read(name)
+    InitialState::read(name, &keys())
+}
+
+#[test]
+fn without_its_key_a_snapshot_shows_only_its_summary_and_names_the_key() {
+    let (registry, none) = (cluster(3), SecretsKeys::default());
+    let has_task = |bytes: &[u8]| String::from_utf8_lossy(bytes).contains("task-2-3");
+    let bytes = written(&registry);
+    assert!(has_task(&written_with(&none, &registry)) && !has_task(&bytes));
+    let skimmed = inspect_snapshot(&mut &bytes[..], &none).unwrap();
+    assert!(!skimmed.is_opened && skimmed.contents == inspected(&bytes).unwrap().contents);
+    let error = read_snapshot(&mut &bytes[..], &none).unwrap_err().to_string();
+    assert!(
+        error.contains(&format!("the key {}, which --secrets_key lacks", skimmed.key.unwrap())),
+        "{error}"
+    );
+}
+
+#[test]
+fn a_head_that_was_rewritten_with_its_checksum_is_noticed() {
+    let mut bytes = written(&cluster(1));
+    let length = u32::from_le_bytes(bytes[12..16].try_into().unwrap()) as usize;
+    let at = memchr::memmem::find(&bytes, b"prod").unwrap();
+    bytes[at] = b'q';
+    let checksum = crc32fast::hash(&bytes[20..20 + length]);
+    bytes[16..20].copy_from_slice(&checksum.to_le_bytes());
+    assert!(
+        inspected(&bytes)
+            .unwrap_err()
+            .to_string()
+            .contains("changed after its encryption")
+    );
 }
 
 #[test]
 fn a_snapshot_says_what_is_in_it() {
     let registry = cluster(3);
-    let (read, contents) = inspected(&written(&registry)).unwrap();
+    let Inspection {
+        head: read, contents, ..
+    } = inspected(&written(&registry)).unwrap();
     assert_eq!(read, head());
     assert_eq!((contents.frameworks, contents.agents, contents.tasks), (1, 3, 12));
     assert_eq!(contents.state_hash, format!("{:032x}", registry.state_hash()));
@@ -62,28 +103,31 @@ fn a_snapshot_says_what_is_in_it() {
 
 #[test]
 fn every_cut_and_every_damaged_byte_is_noticed() {
-    let bytes = written(&cluster(1));
-    for at in 0..bytes.len() {
-        assert!(inspected(&bytes[..at]).is_err(), "cut to {at}");
-        let mut damaged = bytes.clone();
-        damaged[at] ^= 1;
-        assert!(inspected(&damaged).is_err(), "byte {at}");
+    let none = SecretsKeys::default();
+    for (of_writer, of_reader) in [(&none, &none), (&keys(), &keys()), (&keys(), &none)] {
+        let bytes = written_with(of_writer, &cluster(1));
+        let is_whole = |bytes: &[u8]| inspect_snapshot(&mut &bytes[..], of_reader).is_ok();
+        assert!(is_whole(&bytes));
+        for at in 0..bytes.len() {
+            assert!(!is_whole(&bytes[..at]), "cut to {at}");
+            let mut damaged = bytes.clone();
+            damaged[at] ^= 1;
+            assert!(!is_whole(&damaged), "byte {at}");
+        }
+        assert!(!is_whole(&[&bytes[..], &[0]].concat()));
     }
-    let mut longer = bytes;
-    longer.push(0);
-    assert!(inspected(&longer).is_err());
 }
 
 #[test]
 fn what_is_no_snapshot_of_this_version_is_named() {
     let mut newer = written(&Registry::default());
-    newer[8] = 2;
+    newer[8] = 3;
     for (bytes, expected) in [
         (&b""[..], "it is empty"),
         (b"{\"get_agents\": {}}", "`mesoraft import`"),
         (b"\x1f\x8b\x08\0\0\0\0\0\0", "compressed"),
         (b"RLOGSNAP\x02\0\0\0", "--work_dir"),
-        (&newer, "it has format 2, this version reads format 1"),
+        (&newer, "it has format 3, this version reads format 2"),
     ] {
         let error = inspected(bytes).unwrap_err().to_string();
         assert!(error.contains(expected), "{error}");

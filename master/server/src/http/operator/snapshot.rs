@@ -43,9 +43,10 @@ impl Snapshots {
             Ok(snapshot) => snapshot,
             Err(reason) => return HttpResponse::text(503, reason),
         };
+        let keys = context.config.secrets_keys.clone();
         let chunks = producer::spawn(context.seams.blocking, CHUNKS_AHEAD, move |emit| {
             let mut out = BufWriter::with_capacity(CHUNK_BYTES, Chunks(emit));
-            let written = snapshot_file::write(&head, &registry, &mut out).and_then(|()| out.flush());
+            let written = snapshot_file::write(&head, &registry, &keys, &mut out).and_then(|()| out.flush());
             if let Err(error) = written {
                 tracing::info!(%error, "a snapshot download was interrupted");
                 // Whoever reads on shall not take it for whole. Mostly nobody does.

@@ -118,6 +118,7 @@ fn checked(
         kind,
         stream_id,
         principal: caller.principal.as_deref().map(str::to_owned),
+        is_issued: caller.is_issued,
         media_type: answer_type,
         peer: request.peer,
         closed: request.closed,

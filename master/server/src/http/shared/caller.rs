@@ -9,21 +9,27 @@ use libprocess::{HttpRequest, HttpResponse};
 
 use crate::actor::Context;
 use crate::overload;
+use crate::security::authentication::Proved;
 
 /// Who makes a call.
 #[derive(Clone, Debug)]
 pub(crate) struct Caller {
     /// The principal that was proved, where one has to be.
     pub(crate) principal: Option<Arc<str>>,
+    /// See [`Proved::is_issued`].
+    pub(crate) is_issued: bool,
     pub(crate) rights: Rights,
     pub(crate) audit: RequestAudit,
     peer: SocketAddr,
 }
 
 impl Caller {
-    pub(crate) fn new(context: &Context, request: &HttpRequest, principal: Option<Arc<str>>) -> Caller {
+    pub(crate) fn new(context: &Context, request: &HttpRequest, proved: Option<Proved>) -> Caller {
+        let is_issued = proved.as_ref().is_some_and(|it| it.is_issued);
+        let principal = proved.map(|it| it.principal);
         Caller {
-            rights: context.rights(principal.as_deref()),
+            is_issued,
+            rights: context.rights(principal.as_deref(), is_issued),
             audit: context.config.audit_log.begin(request, principal.as_deref()),
             principal,
             peer: request.peer,

@@ -69,11 +69,7 @@ impl AgentClient {
     /// A new grant for each request, because a reader may follow a file for days.
     fn proof(&self, header: &str) -> Result<String, HttpResponse> {
         let authentication = &self.context.authentication;
-        let is_issued = || {
-            authentication
-                .verify(Some(header))
-                .is_some_and(|it| !authentication.is_in_file(&it))
-        };
+        let is_issued = || authentication.verify(Some(header)).is_some_and(|it| it.is_issued);
         match identities::grant(&self.context, header, &self.address) {
             Ok(Some(grant)) => Ok(format!("Bearer {grant}")),
             Ok(None) if is_issued() => Err(HttpResponse::text(

@@ -21,15 +21,18 @@ impl RegistrationHandler<'_> {
         }
         let proof = self.authorizer().agent_principal(from);
         let principal = proof.as_ref().ok().and_then(Option::as_deref);
+        let issued = principal.filter(|_| self.authorizer().is_issued(from));
         let has_joined =
-            crate::security::identities::check_agent(self.registry, principal, from, info.id.as_ref().map(Into::into));
+            crate::security::identities::check_agent(self.registry, issued, from, info.id.as_ref().map(Into::into));
         // The permission for static reservations would let a machine reserve the resources of others too.
         let resources = if has_joined == Ok(true) {
             &[]
         } else {
             &info.resources[..]
         };
-        let allowed = proof.is_ok() && has_joined.is_ok() && self.context.rights(principal).allows_agent(resources);
+        let allowed = proof.is_ok()
+            && has_joined.is_ok()
+            && self.context.rights(principal, issued.is_some()).allows_agent(resources);
         // Every agent comes back after every failover, which is no change.
         if !(allowed && is_known) {
             self.context.config.audit_log.record(|| Entry {

@@ -37,6 +37,7 @@ pub(crate) struct FrameworkConnection {
     peer: Option<PeerClosed>,
     is_locked_out: bool,
     lacks: Vec<Lack>,
+    is_issued: bool,
 }
 
 impl FrameworkConnection {
@@ -219,8 +220,13 @@ impl Frameworks {
         self.change(framework_id, |it| it.peer = peer);
     }
 
-    pub(crate) fn set_lacks(&mut self, framework_id: &FrameworkId, lacks: Vec<Lack>) {
-        self.change(framework_id, |it| it.lacks = lacks);
+    pub(crate) fn set_protections(&mut self, framework_id: &FrameworkId, lacks: Vec<Lack>, is_issued: bool) {
+        self.change(framework_id, |it| (it.lacks, it.is_issued) = (lacks, is_issued));
+    }
+
+    /// Whether its scheduler has subscribed with the password of an identity.
+    pub(crate) fn is_issued(&self, framework_id: &FrameworkId) -> bool {
+        self.get(framework_id).is_some_and(|it| it.is_issued)
     }
 
     /// Its driver has aborted.

@@ -81,6 +81,7 @@ pub(crate) struct Subscription {
     pub(crate) caller: Caller,
     pub(crate) applicant: Applicant,
     pub(crate) lacks: Vec<Lack>,
+    pub(crate) is_issued: bool,
     pub(crate) reply: Reply,
 }
 
@@ -106,6 +107,7 @@ impl FrameworkHandler<'_> {
         &mut self,
         mut subscribe: call::Subscribe,
         principal: Option<&str>,
+        is_issued: bool,
         peer: SocketAddr,
         caller: Caller,
         reply: Reply,
@@ -116,7 +118,7 @@ impl FrameworkHandler<'_> {
         let applicant = Applicant::new(peer.ip(), Some(&subscribe.framework_info));
         let checked = validate::subscribe(self.registry, &subscribe, &self.context.validation).and_then(|()| {
             self.authorizer()
-                .authorize_framework(call::Type::Subscribe, &subscribe.framework_info, peer)
+                .authorize_framework(call::Type::Subscribe, &subscribe.framework_info, is_issued, peer)
         });
         if let Err(message) = checked {
             tracing::info!(
@@ -161,6 +163,7 @@ impl FrameworkHandler<'_> {
             caller,
             applicant,
             lacks: self.lacks_of(principal, peer),
+            is_issued,
             reply,
         });
         if unchanged {
@@ -273,6 +276,7 @@ impl FrameworkHandler<'_> {
             caller,
             applicant,
             lacks,
+            is_issued,
             reply,
             ..
         } = subscription;
@@ -297,7 +301,7 @@ impl FrameworkHandler<'_> {
         self.replace_subscriber(framework_id, subscriber);
         self.frameworks.set_relayed(framework_id, relayed);
         self.frameworks.set_peer(framework_id, peer);
-        self.frameworks.set_lacks(framework_id, lacks);
+        self.frameworks.set_protections(framework_id, lacks, is_issued);
         self.frameworks
             .set_preferences(framework_id, suppressed_roles, offer_constraints);
         self.roll_call.framework_subscribed(framework_id);
@@ -381,9 +385,10 @@ impl FrameworkHandler<'_> {
             reply.send(HttpResponse::text(400, &message));
             return;
         }
+        let is_issued = (update.framework_info.id.as_ref()).is_some_and(|id| self.frameworks.is_issued(&id.into()));
         if let Err(message) =
             self.authorizer()
-                .authorize_framework(call::Type::UpdateFramework, &update.framework_info, peer)
+                .authorize_framework(call::Type::UpdateFramework, &update.framework_info, is_issued, peer)
         {
             reply.send(HttpResponse::text(403, message));
             return;

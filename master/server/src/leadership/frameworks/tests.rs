@@ -111,7 +111,7 @@ async fn frameworks_that_are_not_there_are_removed_in_time_but_none_by_an_electi
     };
     led.leadership
         .framework_handler()
-        .subscribe(again, None, ([127, 0, 0, 1], 1).into(), caller, reply);
+        .subscribe(again, None, false, ([127, 0, 0, 1], 1).into(), caller, reply);
     let due = led.leadership.frameworks.get(&patient).unwrap().removal_due().unwrap();
     led.leadership
         .framework_handler()
@@ -134,6 +134,7 @@ fn resubscribe(led: &mut Led, framework: &FrameworkId, name: &str) -> PeerClosed
     led.leadership.framework_handler().subscribe(
         subscribe,
         None,
+        false,
         ([127, 0, 0, 1], 1).into(),
         caller,
         Reply::to_nobody(),

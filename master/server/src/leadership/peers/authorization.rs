@@ -1,7 +1,8 @@
 //! What frameworks and agents may do, and their lines in the audit log. Refusals are worded as in Mesos, typos included: tools
 //! match on them.
 //!
-//! A framework acts as the principal of its `FrameworkInfo`, which has been held against the proved one where there is one.
+//! A framework acts as the principal of its `FrameworkInfo`, which has been held against the proved one where there is one. It
+//! has the rights of an identity of that name only if it has subscribed with that identity's password.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -26,8 +27,9 @@ use crate::security::audited;
 use crate::security::identities::mistakes;
 
 impl Authorizer<'_> {
-    fn rights(&self, principal: Option<&str>) -> Rights {
-        self.context.rights(principal)
+    fn rights(&self, pool: &Pool, framework: &FrameworkInfo) -> Rights {
+        let is_issued = self.frameworks.is_issued(&pool.framework_id);
+        self.context.rights(framework.principal.as_deref(), is_issued)
     }
 
     /// The framework, unless there is nothing to check and nothing to record. What an unknown one asks fails validation.
@@ -70,6 +72,7 @@ impl Authorizer<'_> {
         &self,
         kind: call::Type,
         info: &FrameworkInfo,
+        is_issued: bool,
         peer: SocketAddr,
     ) -> Result<(), String> {
         let id = info.id.as_ref().map_or("", |id| &id.value);
@@ -83,7 +86,10 @@ impl Authorizer<'_> {
         }
         roles.sort_unstable();
         roles.dedup();
-        let allowed = self.rights(info.principal.as_deref()).allows_framework(&roles);
+        let allowed = self
+            .context
+            .rights(info.principal.as_deref(), is_issued)
+            .allows_framework(&roles);
         let object = || json!({"name": info.name, "user": info.user, "roles": roles});
         self.audit(info, peer, kind.as_str_name(), allowed, object);
         if allowed {
@@ -144,7 +150,7 @@ impl Authorizer<'_> {
         executor: Option<&ExecutorInfo>,
         tasks: &'t [TaskInfo],
     ) -> Option<(&'t str, String)> {
-        let rights = self.rights(framework.principal.as_deref());
+        let rights = self.rights(pool, framework);
         let is_barred = |user: &str| user == "root" && !self.context.config.root_submissions;
         let is_refused = |user: &&str| is_barred(user) || !rights.allows(Action::RunTasks, Some(user));
         let refused_user = |task| launch_users(task, executor, framework).find(is_refused);
@@ -176,7 +182,7 @@ impl Authorizer<'_> {
         let Some(framework) = self.watched(&pool.framework_id) else {
             return Ok(());
         };
-        let refused = self.rights(framework.principal.as_deref()).refused_demand(operation);
+        let refused = self.rights(pool, framework).refused_demand(operation);
         let object = || audited::operation(&pool.agent_id, operation);
         self.audit(
             framework,
@@ -218,6 +224,15 @@ impl Authorizer<'_> {
                 .authentication
                 .standing(self.sessions, &binding.origin.qualify(pid))
         })
+    }
+
+    /// Whether that is the password of an identity.
+    pub(crate) fn is_issued(&self, pid: &Upid) -> bool {
+        let proof = self
+            .senders
+            .get(pid)
+            .and_then(|it| self.sessions.proof(&it.origin.qualify(pid)));
+        proof.is_some_and(|it| self.context.authentication.is_issued(it))
     }
 
     /// The agent's principal, if it has proved one. Errors: it has not, though it has to.

@@ -50,11 +50,17 @@ impl RevocationHandler<'_> {
         };
         let pid = connection.pid();
         let principal = self.authorizer().agent_principal(pid).ok().flatten();
+        let is_issued = self.authorizer().is_issued(pid);
         let is_allowed = |principal: &str| {
-            check_agent(self.registry, Some(principal), pid, Some(agent.id.clone())) == Ok(true)
+            check_agent(
+                self.registry,
+                is_issued.then_some(principal),
+                pid,
+                Some(agent.id.clone()),
+            ) == Ok(true)
                 || self
                     .context
-                    .strict_rights(Some(principal))
+                    .strict_rights(Some(principal), is_issued)
                     .allows_agent(&agent.info.resources)
         };
         let access = match principal {
@@ -77,7 +83,9 @@ impl RevocationHandler<'_> {
                 rights.allows(Action::RunTasks, Some(process_user(&info.user))),
             )
         };
-        let is_allowed = allows(self.context.strict_rights(principal)) == allows(self.context.rights(principal));
+        let is_issued = self.frameworks.is_issued(id);
+        let is_allowed = allows(self.context.strict_rights(principal, is_issued))
+            == allows(self.context.rights(principal, is_issued));
         let lacks = connection.lacks().iter().copied();
         let is_anonymous = connection.lacks().contains(&Lack::Password);
         let permission = (!is_allowed && !is_anonymous).then_some(Lack::Permission);

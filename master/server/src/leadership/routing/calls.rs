@@ -26,6 +26,8 @@ pub(crate) struct SchedulerCall {
     pub(crate) stream_id: Option<String>,
     /// The authenticated principal.
     pub(crate) principal: Option<String>,
+    /// It has proved the password of an identity.
+    pub(crate) is_issued: bool,
     /// Where the call comes from.
     pub(crate) peer: SocketAddr,
     /// What the answer, or the stream, is encoded in.
@@ -53,6 +55,7 @@ impl Leadership {
             kind,
             stream_id,
             principal,
+            is_issued,
             peer,
             media_type,
             closed,
@@ -70,7 +73,7 @@ impl Leadership {
                         relayed,
                     };
                     self.framework_handler()
-                        .subscribe(subscribe, principal.as_deref(), peer, caller, reply);
+                        .subscribe(subscribe, principal.as_deref(), is_issued, peer, caller, reply);
                 }
                 None => reply.send(missing("subscribe")),
             }

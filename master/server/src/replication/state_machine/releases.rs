@@ -173,3 +173,15 @@ async fn a_snapshot_of_0_6_0_and_the_log_behind_it_give_every_record() {
     let registry = check("stored-by-e640d85-snapshot").await;
     assert_eq!(registry.state_hash(), 0x9a79_6178_662e_60a3_a8a3_38b8_4f81_cbb6);
 }
+
+#[tokio::test]
+async fn a_log_of_0_7_0_gives_the_state_hash_that_the_release_wrote_into_its_backup() {
+    let registry = check("stored-by-0e515520-log").await;
+    assert_eq!(registry.state_hash(), 0x0b29_7d56_3d34_b3b2_9268_3349_6b01_3b37);
+}
+
+#[tokio::test]
+async fn a_snapshot_of_0_7_0_and_the_log_behind_it_give_every_record() {
+    let registry = check("stored-by-0e515520-snapshot").await;
+    assert_eq!(registry.state_hash(), 0x714c_7f49_f7cc_d515_4121_4250_b5f6_8f88);
+}

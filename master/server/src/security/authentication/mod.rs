@@ -37,6 +37,14 @@ const RELOAD_INTERVAL: Duration = Duration::from_secs(5);
 /// How long an agent or a framework keeps its tasks after the removal of its secret, which may have been a mistake.
 pub(crate) const LOCKOUT_GRACE: Duration = Duration::from_secs(24 * 3600);
 
+/// Who has proved a secret.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Proved {
+    pub(crate) principal: Arc<str>,
+    /// Only the password of an identity brings that identity's rights. One from `--credentials` may have the same name.
+    pub(crate) is_issued: bool,
+}
+
 /// The credentials in the form each way of proving needs.
 #[derive(Debug)]
 pub(crate) struct Known {
@@ -148,13 +156,21 @@ impl Authentication {
         proof.holds(&self.credentials_of(proof.principal()).collect())
     }
 
-    /// From the file and from the log.
-    pub(crate) fn credentials_of(&self, principal: &str) -> impl Iterator<Item = Credential> + use<> {
+    /// See [`Proved::is_issued`].
+    pub(crate) fn is_issued(&self, proof: &Proof) -> bool {
+        proof.holds(&self.identities.credentials(proof.principal()).into_iter().collect())
+    }
+
+    /// Those in the file.
+    pub(crate) fn listed_credentials(&self, principal: &str) -> Vec<Credential> {
         let listed = self.known.load().as_ref().map(|known| known.credentials.of(principal));
-        listed
-            .into_iter()
-            .flatten()
-            .chain(self.identities.credentials(principal))
+        listed.into_iter().flatten().collect()
+    }
+
+    /// From the file and from the log.
+    fn credentials_of(&self, principal: &str) -> impl Iterator<Item = Credential> + use<> {
+        let listed = self.listed_credentials(principal);
+        listed.into_iter().chain(self.identities.credentials(principal))
     }
 
     /// Those of the principal that a CRAM-MD5 response names.
@@ -204,11 +220,18 @@ impl Authentication {
     }
 
     /// The principal that an `Authorization` header proves.
-    pub(crate) fn verify(&self, authorization: Option<&str>) -> Option<Arc<str>> {
-        self.known.load().as_ref()?.basic.verify(authorization).or_else(|| {
+    pub(crate) fn verify(&self, authorization: Option<&str>) -> Option<Proved> {
+        let known = self.known.load();
+        let (known, proved) = (known.as_ref()?, |is_issued| {
+            move |principal| Proved { principal, is_issued }
+        });
+        let issued = || {
+            let authorization = authorization.filter(|_| self.identities.has_authority());
             let issued = self.identities.credentials(&basic_principal(authorization?)?);
             BasicVerifier::new(&issued.into_iter().collect(), &self.key).verify(authorization)
-        })
+        };
+        let listed = || known.basic.verify(authorization).map(proved(false));
+        issued().map(proved(true)).or_else(listed)
     }
 
     /// Who sends this request to an endpoint of `realm`. `None` where nobody has to say who he is; what he says there is
@@ -219,7 +242,7 @@ impl Authentication {
         &self,
         realm: Option<Realm>,
         request: &HttpRequest,
-    ) -> Result<Option<Arc<str>>, HttpResponse> {
+    ) -> Result<Option<Proved>, HttpResponse> {
         let Some(realm) = realm.filter(|realm| self.demands_proof(*realm)) else {
             return Ok(None);
         };
@@ -317,7 +340,7 @@ mod tests {
                 assert_eq!(refusal.status, 401, "{realm:?}");
             }
             let principal = authentication.principal_of(Some(realm), &right).unwrap();
-            assert_eq!(principal.as_deref(), Some("fw1"));
+            assert_eq!(&*principal.unwrap().principal, "fw1");
         }
         for realm in [Some(Realm::Readwrite), None] {
             for request in [&anonymous, &wrong, &right] {

@@ -79,7 +79,7 @@ pub(crate) fn warnings(context: &Context, rights: &Rights) -> Vec<String> {
         let is_stuck = !advice.is_empty()
             && registry.tasks_of_framework(&framework.id).next().is_none()
             && !context
-                .rights(info.principal.as_deref())
+                .rights(info.principal.as_deref(), true)
                 .allows(Action::RunTasks, Some(user));
         (is_stuck && rights.allows(Action::ViewFrameworks, Some(&info.user))).then(|| {
             format!(

@@ -131,19 +131,23 @@ impl Identities {
                 .any(|it| it.role == Role::Agent)
     }
 
-    /// The rules of a principal that has an identity. One that is revoked has those of `file` only while `is_in_file`.
+    /// The rules of a caller that `is_issued`. The name of a revoked identity has those of `file` only while `is_in_file`.
     pub(crate) fn acls(
         &self,
         file: Option<&Arc<Acls>>,
         principal: &str,
+        is_issued: bool,
         is_in_file: impl FnOnce() -> bool,
     ) -> Option<Arc<Acls>> {
         let published = self.published.load();
         let directory = published.registry.enrollment();
         directory.authority().ok()?;
         match directory.of_principal(principal).max_by_key(|it| it.is_live())? {
-            identity if identity.is_live() => Some(self.permissions.get(&published.registry, file, identity)),
-            _ => (!is_in_file()).then(|| Arc::new(Acls::with_defaults(None, principal, |_| Some(Vec::new())))),
+            identity if identity.is_live() => {
+                is_issued.then(|| self.permissions.get(&published.registry, file, identity))
+            }
+            _ => (is_issued || !is_in_file())
+                .then(|| Arc::new(Acls::with_defaults(None, principal, |_| Some(Vec::new())))),
         }
     }
 
@@ -169,7 +173,10 @@ pub(crate) fn grant(context: &Context, header: &str, address: &str) -> Result<Op
     let Some(agent) = host.ok().and_then(|host| directory.agent_at(host)) else {
         return Ok(None);
     };
-    let principal = authentication.verify(Some(header)).ok_or(Failure::Unauthenticated)?;
+    let principal = authentication
+        .verify(Some(header))
+        .ok_or(Failure::Unauthenticated)?
+        .principal;
     if !agent.is_live() {
         return Err(Denial::Forbidden(format!("{} is revoked or gone", agent.principal)).into());
     }

@@ -124,7 +124,10 @@ pub(crate) fn warnings(context: &Context, rights: &Rights) -> Vec<String> {
     let Some(migration) = context.authentication.migration.get() else {
         return Vec::new();
     };
-    let mut open = vec!["accept plain text and certificates of any authority".to_owned()];
+    let mut open = vec![match context.config.former_requirement {
+        None => "accept plain text and certificates of any authority".to_owned(),
+        Some(_) => "connect to agents and drivers with certificates from outside this cluster".to_owned(),
+    }];
     if !migration.waived_flags.is_empty() {
         let flags = Vec::from_iter(migration.waived_flags.iter().map(|it| format!("--{it}")));
         open.push(format!("do not enforce {}", flags.join(", ")));

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use arc_swap::ArcSwapOption;
 use libprocess::Message;
+use recurring::RecurringBy;
 use seams::{Leniency, Seams, Weakness};
 use tokio::time::Instant;
 
@@ -48,6 +49,7 @@ pub(crate) struct Usage {
     plain_senders: Mutex<BTreeMap<SocketAddr, SocketAddrV4>>,
     /// The last requests of clients other than schedulers.
     clients: Mutex<BTreeMap<IpAddr, BTreeMap<Lack, Instant>>>,
+    dropped: Mutex<RecurringBy<IpAddr>>,
 }
 
 impl Usage {
@@ -63,12 +65,27 @@ impl Usage {
             obstacles: ArcSwapOption::empty(),
             plain_senders: Mutex::default(),
             clients: Mutex::default(),
+            dropped: Mutex::default(),
         }
     }
 
     /// Whether only the migration allows this open connection.
     pub(crate) fn is_plain(&self, peer: SocketAddr) -> bool {
         self.leniency.as_ref().is_some_and(|it| it.is_plain_client(peer))
+    }
+
+    /// See [`Leniency::lacks_certificate`].
+    pub(crate) fn lacks_certificate(&self, peer: SocketAddr) -> bool {
+        self.leniency.as_ref().is_some_and(|it| it.lacks_certificate(peer))
+    }
+
+    /// Whether the former masters would never have received this message.
+    pub(crate) fn drops(&self, message: &Message) -> bool {
+        let is_dropped = self.lacks_certificate(message.peer);
+        if is_dropped && lock(&self.dropped).is_due_at_once(&message.peer.ip()) {
+            tracing::warn!(peer = %message.peer, "dropping the messages of a peer without the certificate of --former_requirement");
+        }
+        is_dropped
     }
 
     pub(crate) fn note_message(&self, message: &Message) {

@@ -41,6 +41,7 @@ pub(super) struct Key {
     cipher: XChaCha20Poly1305,
     /// A hash, so that a Kubernetes manager cannot compute the key from it.
     for_backups: [u8; 32],
+    for_snapshots: XChaCha20Poly1305,
     for_tickets: Hmac<Sha256>,
 }
 
@@ -59,7 +60,7 @@ impl SecretsKeys {
         Self::parse(&text.map_err(|error| format!("cannot read it: {error}"))?)
     }
 
-    pub(super) fn parse(text: &str) -> Result<Self, String> {
+    pub(crate) fn parse(text: &str) -> Result<Self, String> {
         Ok(SecretsKeys(
             credentials::parse_keys(text)?.iter().map(Key::new).collect(),
         ))
@@ -111,6 +112,15 @@ impl SecretsKeys {
         first.iter().chain(others).map(|key| key.for_backups).collect()
     }
 
+    pub(crate) fn first_id(&self) -> Option<&str> {
+        Some(&self.0.first()?.id)
+    }
+
+    /// The cipher of the snapshots that name this key.
+    pub(crate) fn for_snapshots(&self, id: &str) -> Option<XChaCha20Poly1305> {
+        Some(self.iter().find(|key| key.id == id)?.for_snapshots.clone())
+    }
+
     /// What only masters can compute from `subject`: one value for each key, the preferred first.
     pub(crate) fn tickets(&self, subject: String) -> impl Iterator<Item = Token> {
         self.iter().filter_map(move |key| {
@@ -151,7 +161,9 @@ impl SecretsKeys {
 impl Key {
     fn new(bytes: &[u8; 32]) -> Key {
         let for_tickets = Sha256::new_with_prefix("agent tickets").chain_update(bytes).finalize();
+        let for_snapshots = Sha256::new_with_prefix("snapshots").chain_update(bytes).finalize();
         Key {
+            for_snapshots: XChaCha20Poly1305::new(&for_snapshots),
             for_tickets: Hmac::new_from_slice(&for_tickets).expect("HMAC takes keys of any length"),
             cipher: XChaCha20Poly1305::new(bytes.into()),
             id: format!("{:.8}", hex::encode(Sha256::digest(bytes))),

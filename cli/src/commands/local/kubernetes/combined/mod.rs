@@ -35,16 +35,18 @@ pub(super) async fn add(
         .args(ports[..4].iter().map(u16::to_string)))
     .await?;
     files::link(data, "bin/kubectl", Some(program))?;
-    let (first, last) = flags.node_port_range;
-    for (name, port) in [
-        ("etcd", ports[1]),
-        ("kube-apiserver", ports[0]),
-        ("kube-controller-manager", ports[3]),
+    let ((first, last), [of_etcd, mut of_api]) = (flags.node_port_range, super::etcd::flags(data, ports[1], ports[2])?);
+    of_api.push(format!("--service-node-port-range={first}-{last}"));
+    for (name, port, further) in [
+        ("etcd", ports[1], of_etcd),
+        ("kube-apiserver", ports[0], of_api),
+        ("kube-controller-manager", ports[3], Vec::new()),
     ] {
-        let mut args = vec!["run".to_owned(), name.to_owned(), data.display().to_string()];
-        if name == "kube-apiserver" {
-            args.push(format!("--service-node-port-range={first}-{last}"));
-        }
+        let args = [
+            vec!["run".to_owned(), name.to_owned(), data.display().to_string()],
+            further,
+        ]
+        .concat();
         let mut process = member(data, name, port, args);
         process.program = Some(program.to_owned());
         plan.members.push(process);

@@ -76,20 +76,24 @@ impl Handler<'_> {
 
     pub(super) fn review(&self, grant: &str) -> Result<Option<Review>, Failure> {
         let (agent, authentication) = (self.caller_as(&Role::Agent)?, &self.context.authentication);
-        let headers_of = |principal: &str| {
-            authentication
-                .credentials_of(principal)
-                .map(|it| basic_authorization(&it).expose_secret().to_owned())
-                .collect()
-        };
         let (_, secrets) = authentication.identities.authority()?;
-        let caller = secrets
-            .verify_grant(grant, &agent.id, headers_of)
-            .map(|(principal, expires_at)| (principal, expires_at <= self.now()))
-            .or_else(|| Some((self.monitor_of(grant)?, false)));
-        Ok(caller.map(|(principal, has_expired)| {
+        let verify = |is_issued| {
+            let headers_of = |principal: &str| {
+                let credentials = match is_issued {
+                    true => authentication.identities.credentials(principal),
+                    false => authentication.listed_credentials(principal),
+                };
+                let headers = credentials.iter().map(basic_authorization);
+                headers.map(|it| it.expose_secret().to_owned()).collect()
+            };
+            let (principal, expires_at) = secrets.verify_grant(grant, &agent.id, headers_of)?;
+            Some((principal, is_issued, expires_at <= self.now()))
+        };
+        let caller = verify(true).or_else(|| verify(false));
+        let caller = caller.or_else(|| Some((self.monitor_of(grant)?, true, false)));
+        Ok(caller.map(|(principal, is_issued, has_expired)| {
             let mut review = Review::default();
-            review.acls = self.context.rights(Some(&principal)).export();
+            review.acls = self.context.rights(Some(&principal), is_issued).export();
             (review.principal, review.has_expired) = (principal, has_expired);
             review
         }))
@@ -97,7 +101,12 @@ impl Handler<'_> {
 
     /// The monitor that an `Authorization` header proves. Exporters cannot get grants, and this password is worth little.
     fn monitor_of(&self, header: &str) -> Option<String> {
-        let (principal, directory) = (self.context.authentication.verify(Some(header))?, self.directory());
+        let proved = self
+            .context
+            .authentication
+            .verify(Some(header))
+            .filter(|it| it.is_issued);
+        let (principal, directory) = (proved?.principal, self.directory());
         let is_monitor = directory
             .of_principal(&principal)
             .any(|it| it.is_live() && it.role == Role::Monitor);

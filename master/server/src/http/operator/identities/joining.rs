@@ -98,7 +98,7 @@ impl Handler<'_> {
                 .context
                 .flags()
                 .into_iter()
-                .filter(|(name, _)| SHARED_FLAGS.contains(name));
+                .filter(|(name, value)| SHARED_FLAGS.contains(name) || enrollment::is_restriction(name, value));
             admission.flags = flags.map(|(name, value)| (name.to_owned(), value)).collect();
             admission.files = with_issuer(self.context, |issuer| issuer.shared_files()).await?;
             admission.files.extend(

@@ -161,7 +161,7 @@ impl Handler<'_> {
         let identity = self
             .directory()
             .of_principal(self.principal()?)
-            .find(|it| it.is_live() && it.role == *role)
+            .find(|it| self.caller.is_issued && it.is_live() && it.role == *role)
             .cloned();
         identity.ok_or_else(|| forbidden(format!("this call needs the role {}", role.name())))
     }
@@ -221,6 +221,17 @@ impl Handler<'_> {
         let trust = self.trust()?;
         (bundle.masters, bundle.lineage) = (trust.masters, trust.lineage);
         bundle.voters = self.context.log.status().peek().voters.clone();
+        if matches!(identity.role, Role::Operator | Role::Viewer) {
+            let (directory, authority, secrets) = (self.directory(), authority.clone(), secrets.clone());
+            let masters = directory
+                .identities()
+                .filter(|it| it.is_live() && it.role == Role::Master);
+            let hosts = Vec::from_iter(masters.flat_map(|it| &it.hosts).chain(&authority.names).cloned());
+            let root = with_issuer(self.context, move |it| {
+                it.root_for_browsers(&authority, &secrets, &hosts)
+            });
+            bundle.browser_root = Some(root.await?);
+        }
         if let Some(requests) = requests {
             let (mut identity, _turn) = (Identity::clone(identity), self.limits.signing.lock().await);
             identity.id = placement.unit();

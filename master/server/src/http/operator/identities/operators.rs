@@ -15,7 +15,10 @@ impl Handler<'_> {
     pub(super) async fn operate(&self, call: Call) -> Result<Value, Failure> {
         let (context, directory, audit) = (self.context, self.directory(), &self.caller.audit);
         // An identity outlasts a migration, so its permissive rules must not yield one.
-        if !context.strict_rights(Some(self.principal()?)).is_unrestricted() {
+        if !context
+            .strict_rights(Some(self.principal()?), self.caller.is_issued)
+            .is_unrestricted()
+        {
             return Err(forbidden(
                 "managing tokens and identities needs a principal that may do everything",
             ));

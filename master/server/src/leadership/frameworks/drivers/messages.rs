@@ -165,6 +165,7 @@ impl FrameworkHandler<'_> {
         self.subscribe(
             subscribe,
             principal.as_deref(),
+            principal.is_some() && self.authorizer().is_issued(from),
             from.address.into(),
             caller,
             Reply::to_nobody(),

@@ -79,7 +79,7 @@ async fn a_driver_subscribes_as_the_principal_it_has_proved() {
 #[tokio::test]
 async fn a_driver_without_the_right_to_its_role_is_ended() {
     let text = br#"{"register_frameworks": [{"principals": {"values": ["spark"]}, "roles": {"type": "NONE"}}]}"#;
-    let acls = Some(authorization::Acls::parse(text).unwrap().0.into());
+    let acls = Some(authorization::Acls::parse(text).unwrap().into());
     let master = master_with(MasterConfig {
         acls,
         ..MasterConfig::default()

@@ -32,7 +32,7 @@ async fn authentication_acls_and_rate_limits_apply_to_the_principal_of_the_drive
     let master = relay(MasterConfig {
         credentials: Some(file.path().to_owned()),
         authenticate_frameworks: true,
-        acls: Some(authorization::Acls::parse(acls).unwrap().0.into()),
+        acls: Some(authorization::Acls::parse(acls).unwrap().into()),
         rate_limits: Some(limits.parse().unwrap()),
         ..MasterConfig::default()
     })

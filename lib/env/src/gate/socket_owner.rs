@@ -1,0 +1,72 @@
+//! Asks the kernel for the owner of a TCP socket. Source: `sock_diag(7)`, and Linux's `include/uapi/linux/inet_diag.h`.
+
+use std::io::{self, Read, Write};
+use std::net::{IpAddr, SocketAddr};
+
+use nix::libc::{AF_INET, AF_INET6, AF_NETLINK, ENOENT, IPPROTO_TCP, NETLINK_SOCK_DIAG, NLM_F_REQUEST, NLMSG_ERROR};
+use socket2::{Socket, Type};
+
+const SOCK_DIAG_BY_FAMILY: u16 = 20;
+const TCP_LISTEN: u8 = 10;
+/// `nlmsghdr` and `inet_diag_req_v2`.
+const REQUEST_BYTES: u32 = 72;
+
+/// Of a socket on this host.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct SocketOwner {
+    /// The user that has created it.
+    pub uid: u32,
+    /// 0 once it is closed.
+    pub inode: u32,
+}
+
+/// The owner of the socket that is connected from `client` to `server`, in the calling thread's network namespace.
+pub fn socket_owner(client: SocketAddr, server: SocketAddr) -> io::Result<Option<SocketOwner>> {
+    let mut socket = Socket::new(AF_NETLINK.into(), Type::DGRAM, Some(NETLINK_SOCK_DIAG.into()))?;
+    // The kernel has queued its response when the write returns.
+    socket.set_nonblocking(true)?;
+    socket.write_all(&request(client, server))?;
+    // `nlmsghdr`, and then `nlmsgerr` or `inet_diag_msg`. What follows those is cut off.
+    let mut response = [[0; 4]; 22];
+    let length = socket.read(response.as_flattened_mut())?;
+    let [_, [kind @ .., _, _], _, _, first @ [_, state, ..], .., uid, inode] = response;
+    if i32::from(u16::from_ne_bytes(kind)) == NLMSG_ERROR {
+        return match -i32::from_ne_bytes(first) {
+            ENOENT => Ok(None),
+            number => Err(io::Error::from_raw_os_error(number)),
+        };
+    }
+    if length < size_of_val(&response) {
+        return Err(io::ErrorKind::UnexpectedEof.into());
+    }
+    let (uid, inode) = (u32::from_ne_bytes(uid), u32::from_ne_bytes(inode));
+    // A closed socket has no inode, and may be reported with uid 0 whoever has had it.
+    Ok((state != TCP_LISTEN && (uid, inode) != (0, 0)).then_some(SocketOwner { uid, inode }))
+}
+
+fn request(client: SocketAddr, server: SocketAddr) -> Vec<u8> {
+    let padded = |address: SocketAddr| match address.ip().to_canonical() {
+        IpAddr::V4(ip) => (u128::from(ip.to_bits()) << 96).to_be_bytes(),
+        IpAddr::V6(ip) => ip.octets(),
+    };
+    let family = match client.ip().to_canonical() {
+        IpAddr::V4(_) => AF_INET,
+        IpAddr::V6(_) => AF_INET6,
+    };
+    let (sequence_and_sender, all_states, any_interface, no_cookie) = ([0; 8], [0xff; 4], [0; 4], [0xff; 8]);
+    [
+        &REQUEST_BYTES.to_ne_bytes()[..],
+        &SOCK_DIAG_BY_FAMILY.to_ne_bytes(),
+        &(NLM_F_REQUEST as u16).to_ne_bytes(),
+        &sequence_and_sender,
+        &[family as u8, IPPROTO_TCP as u8, 0, 0],
+        &all_states,
+        &client.port().to_be_bytes(),
+        &server.port().to_be_bytes(),
+        &padded(client),
+        &padded(server),
+        &any_interface,
+        &no_cookie,
+    ]
+    .concat()
+}
