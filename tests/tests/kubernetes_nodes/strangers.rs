@@ -1,8 +1,11 @@
 //! The services of `mesoraft local` have no authentication, and a pod is not their owner.
 
 use anyhow::{Result, ensure};
-use cluster_tests::kube::fleet::{Fleet, HOST, ask_leader, text};
+use cluster_tests::kube::fleet::{Fleet, ask_leader, text};
 use serde_json::{Value, json};
+
+/// Where the machines reach the masters.
+const HOST: &str = "10.213.0.1";
 
 fn agent_port() -> Result<Value> {
     let (_, response) = ask_leader(&json!({"type": "GET_AGENTS"}))?;
