@@ -145,12 +145,9 @@ impl Agent {
         let (inputs_sender, inputs) = mpsc::channel(INPUTS_MAX);
         let address = SocketAddr::from((config.ip, config.port));
         let masters = config.masters.join(",").parse::<MasterList>();
-        let masters = masters.map_err(|error| AgentError::Config(ConfigError(format!("--master: {error}"))))?;
-        let masters = masters.with_lineage(&config.lineage, None);
+        let masters = masters.map_err(unusable("master"))?.with_lineage(&config.lineage, None);
         let port = Port::new(&config, &masters, layout.clone(), inputs_sender.clone(), &seams);
-        let of_firewall = port.check_firewall();
-        let of_firewall =
-            of_firewall.map_err(|it| AgentError::Config(ConfigError(format!("--firewall_rules: {it}"))))?;
+        let of_firewall = port.check_firewall().map_err(unusable("firewall_rules"))?;
         let warnings = log_warnings(&config, of_firewall, &seams);
         let (http, acls) = (port.access.known.clone(), port.access.acls.clone());
         let principals = port.access.principals.clone();
@@ -322,14 +319,16 @@ fn log_warnings(config: &AgentConfig, of_firewall: Vec<String>, seams: &Seams) -
     warnings
 }
 
+fn unusable<E: std::fmt::Display>(flag: &str) -> impl Fn(E) -> AgentError {
+    move |error| AgentError::Config(ConfigError(format!("--{flag}: {error}")))
+}
+
 fn agent_info(
     config: &AgentConfig,
     own: SocketAddrV4,
     registered: Option<&AgentInfo>,
     capacity: Capacity,
 ) -> Result<AgentInfo, AgentError> {
-    let unusable =
-        |flag: &'static str| move |text: String| AgentError::Config(ConfigError(format!("--{flag}: {text}")));
     let resources = crate::resources::offered(&config.resources, &config.default_role, &config.work_dir, capacity);
     let attributes = crate::resources::parse_attributes(&config.attributes);
     let default_hostname = match &config.default_hostname {

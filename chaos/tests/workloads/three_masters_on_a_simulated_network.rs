@@ -1,11 +1,6 @@
 //! Proves that the seams hold: three masters and a framework of the real code live in one process, on simulated
 //! network and time; the leading master dies, another leads, and the framework goes on with its id.
 
-#![expect(
-    clippy::disallowed_types,
-    reason = "it also tests the released way to start a master"
-)]
-
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr};
 use std::sync::{Arc, Mutex};

@@ -160,11 +160,7 @@ impl Master {
     async fn assemble(mut config: MasterConfig, seams: Seams) -> Result<Master, StartError> {
         config.review()?;
         let whitelist = Whitelist::open(config.whitelist.as_deref())?;
-        let backups = config
-            .backups
-            .clone()
-            .map(|it| Backups::new(it, config.secrets_keys.clone(), &seams))
-            .transpose()?;
+        let backups = Backups::configured(&config, &seams)?;
         let published = Arc::new(ArcSwap::from_pointee(Published::default()));
         let authentication = Authentication::start(&config, published.clone(), &seams)?;
         let usage = migration::usage::Usage::new(&seams, authentication.clone(), config.has_identity);
@@ -212,7 +208,6 @@ impl Master {
             validation: config.validation(),
             acls: ArcSwapOption::new(config.acls.clone()),
             whitelist,
-
             starved_frameworks: ArcSwap::default(),
             published,
             event_log,

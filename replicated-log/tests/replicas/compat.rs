@@ -1,5 +1,4 @@
 //! The released configuration and `start` functions.
-#![expect(clippy::disallowed_types, reason = "under test")]
 
 use replicated_log::{Config, ReplicatedLog, Role};
 use seams::{Peek, Seams};

@@ -43,7 +43,7 @@ pub(crate) fn expected_state(config: &MasterConfig) -> Result<Option<String>, Co
         Ok(()) => {}
         // An established master has to start on a full disk too.
         Err(error) if has_log => tracing::warn!(path = %path.display(), %error, "cannot note the initial state"),
-        Err(error) => return Err(ConfigError::new("work_dir", &format!("{}: {error}", path.display()))),
+        Err(error) => return Err(ConfigError::new("work_dir", format!("{}: {error}", path.display()))),
     }
     Ok(expected)
 }

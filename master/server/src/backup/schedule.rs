@@ -18,7 +18,7 @@ use tokio::time::{Instant, sleep, timeout};
 use super::snapshot_file::{self, Head, current_snapshot, inspect_snapshot, read_head};
 use crate::SecretsKeys;
 use crate::actor::Context;
-use crate::config::ConfigError;
+use crate::config::{ConfigError, MasterConfig};
 
 const EXTENSION: &str = ".snapshot";
 const EXTRA: &str = "-extra.snapshot";
@@ -74,7 +74,13 @@ struct State {
 }
 
 impl Backups {
-    pub(crate) fn new(settings: BackupSettings, keys: SecretsKeys, seams: &Seams) -> Result<Arc<Backups>, ConfigError> {
+    /// Returns `None` if this master writes no backups.
+    pub(crate) fn configured(config: &MasterConfig, seams: &Seams) -> Result<Option<Arc<Backups>>, ConfigError> {
+        let new = |settings| Backups::new(settings, config.secrets_keys.clone(), seams);
+        config.backups.clone().map(new).transpose()
+    }
+
+    fn new(settings: BackupSettings, keys: SecretsKeys, seams: &Seams) -> Result<Arc<Backups>, ConfigError> {
         if settings.kept == 0 {
             return Err(ConfigError::new("backups_kept", "must be at least 1"));
         }
