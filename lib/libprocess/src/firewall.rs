@@ -178,4 +178,17 @@ mod tests {
             [0, 1]
         );
     }
+
+    #[test]
+    fn rules_that_would_disable_nothing_by_mistake_are_rejected() {
+        for rules in [
+            r#"{"disabled_endpoint": {}}"#,
+            r#"{"disabled_endpoints": {"paths": "/a"}}"#,
+            "[]",
+            "/a",
+        ] {
+            assert!(rules.parse::<Firewall>().is_err(), "{rules}");
+        }
+        assert_eq!("{}".parse(), Ok(Firewall::default()));
+    }
 }
