@@ -138,12 +138,6 @@ enum Command {
     AgentExecutor(commands::agent_executor::Args),
 }
 
-impl Command {
-    fn is_service(&self) -> bool {
-        matches!(self, Command::Master(_) | Command::Agent(_))
-    }
-}
-
 /// Exit code of `mesoraft status` when it could not look: 1 and 2 speak of the cluster.
 const STATUS_UNKNOWN: u8 = cluster_status::UNKNOWN;
 /// Exit code of all others for flags that cannot be read. After it, systemd does not restart a service.
@@ -183,16 +177,11 @@ pub fn main() -> ExitCode {
     let Read {
         command: Cli { command },
         notes,
-        mut warnings,
+        warnings,
     } = match flags::read(arguments, &environment) {
         Ok(read) => read,
         Err(unread) => return explain(&unread, if is_status { STATUS_UNKNOWN } else { BAD_USAGE }),
     };
-    match settings_file::warnings(&environment) {
-        Ok(found) => warnings.extend(found),
-        Err(_) if !command.is_service() => {}
-        Err(mistake) => return explain(&Unread::Refused(format!("mesoraft: {mistake}")), BAD_USAGE),
-    }
     if let Command::Agent(_) = command {
         // For what it starts beside each process of a task, too: small programs, which huge pages would double. An old kernel knows
         // nothing of this.

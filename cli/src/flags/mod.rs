@@ -77,9 +77,11 @@ pub(crate) fn read<C: CommandFactory + FromArgMatches>(
     if let Some(service) = service {
         // First, because `status` shows one warning of each agent.
         let given = environment.keys().map(String::as_str).collect();
-        let misspelt = misspelt::variables(&command, service, &given);
-        let misspelt = misspelt.map_err(|it| Unread::Refused(it).of_command(service.get_name()))?;
+        let refused = |mistake| Unread::Refused(mistake).of_command(service.get_name());
+        let misspelt = misspelt::variables(&command, service, &given).map_err(refused)?;
         settings.warnings.splice(0..0, misspelt);
+        let in_file = crate::settings_file::warnings(environment).map_err(refused)?;
+        settings.warnings.extend(in_file);
     }
     let mut command = C::command();
     if let Some(daemon) = settings.daemon {

@@ -45,6 +45,15 @@ fn a_playbook_runs_any_number_of_times_and_the_machines_restart_secured() -> Res
 }
 
 #[test]
+fn a_restriction_that_systemd_ignores_keeps_each_service_from_starting() -> Result<()> {
+    run(&[r#"mkdir etc
+        for service in master agent kubernetes-manager; do
+            echo export MESOS_SSL_REQUIRE_CLIENT_CERT=true > etc/$service
+            MESOS_TLS_DIR=$PWD/etc/identity/$service fails_with 'line 1 is ignored' timeout 60 mesoraft ${service/-/ }
+        done"#])
+}
+
+#[test]
 #[ignore = "needs the previous release"]
 fn settings_that_a_template_has_replaced_before_the_upgrade_come_back() -> Result<()> {
     run(&[
@@ -70,7 +79,7 @@ fn an_installation_of_0_6_0_writes_backups_unless_they_are_turned_off() -> Resul
         echo MESOS_BACKUP_DIR= >> 2/etc/mesoraft/master
         ln -sf $CURRENT bin/mesoraft
         for n in 2 1; do stop $n master; start $n master; eventually mesoraft tokens list; done
-        eventually mesoraft snapshot inspect '1/var/backups/mesoraft/*.snapshot'
+        eventually mesoraft snapshot inspect '1/var/backups/mesoraft/*Z.snapshot'
         test ! -e 2/var/backups"#,
     ])
 }
