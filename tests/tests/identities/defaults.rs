@@ -17,7 +17,7 @@ fn a_scheduled_backup_restores_the_cluster_and_an_empty_value_turns_backups_off(
         fails_with 'MESOS_BACKUP_DIR=.*/file in .*/master: it is not a directory' on 2 join --agent=false $masters
         echo "MESOS_BACKUP_DIR='$PWD/other disk/backups'" > 2/etc/mesoraft/master
         on 2 join --agent=false $masters
-        eventually 'ls other\ disk/backups/*.snapshot && cp 1/var/backups/mesoraft/*.snapshot copy'
+        eventually 'ls other\ disk/backups/*.snapshot && cp 1/var/backups/mesoraft/*Z.snapshot copy'
 
         echo MESOS_BACKUP_DIR= >> 1/etc/mesoraft/master
         on 1 init | grep 'writes no backups'

@@ -22,14 +22,14 @@ fn confined_services_write_backups_to_any_directory_of_their_settings() -> Resul
         manager=mesoraft-kubernetes-manager
         nsenter --mount --target $(systemctl show --value -p MainPID $manager) runuser -u $manager touch /var/backups/$manager/file"#
     ))?;
-    server.eventually("mesoraft snapshot inspect /var/backups/mesoraft/*.snapshot")?;
+    server.eventually("mesoraft snapshot inspect /var/backups/mesoraft/*Z.snapshot")?;
 
     server.run(
         "echo 'MESOS_BACKUP_DIR=/srv/100% new/backups' >> /etc/mesoraft/master; systemctl restart mesoraft-master",
     )?;
     server.eventually("mesoraft status 2>&1 | grep 'Read-only file system.*repeat `mesoraft init`'")?;
     server.run(INIT)?;
-    server.eventually("mesoraft snapshot inspect /srv/100*/backups/*.snapshot")?;
+    server.eventually("mesoraft snapshot inspect /srv/100*/backups/*Z.snapshot")?;
     server.run(&format!(
         r#"pids() {{ systemctl show -p MainPID mesoraft-master mesoraft-kubernetes-manager; }}
         before=$(pids); {INIT}; test "$before" = "$(pids)"

@@ -167,7 +167,7 @@ fn the_key_and_the_default_backups_bring_everything_back_on_new_servers() -> Res
     servers.install(&FIRST, "", &[])?;
     servers.run(
         1,
-        "cp /etc/mesoraft/secrets.key .; cp /var/backups/mesoraft/*.snapshot empty.snapshot",
+        "cp /etc/mesoraft/secrets.key .; cp /var/backups/mesoraft/*Z.snapshot empty.snapshot",
     )?;
     // One member at first, so that the rotation and the rounds with older backups are cheap.
     let api = servers.create(1, "prod", "--members=1")?;

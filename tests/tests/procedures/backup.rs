@@ -18,11 +18,15 @@ fn a_cluster_is_restored_from_a_survivor_and_from_a_backup() -> Result<()> {
         site.run_on("m2", "cp /etc/mesoraft/secrets.key .")?;
         site.wait_on(
             "m1",
-            "mesoraft snapshot inspect /var/backups/mesoraft/*.snapshot",
+            "mesoraft snapshot inspect /var/backups/mesoraft/*Z.snapshot",
             "prod",
         )?;
         site.run_on("m3", &section("backup.md", "Schedule backups")?.block(0)?)?;
-        site.wait_on("m3", "mesoraft snapshot inspect /var/backups/shared/*.snapshot", "prod")?;
+        site.wait_on(
+            "m3",
+            "mesoraft snapshot inspect /var/backups/shared/*Z.snapshot",
+            "prod",
+        )?;
         from_a_survivor(site)?;
         from_a_backup(site)
     })
