@@ -115,6 +115,7 @@ impl IdentityDir {
 
     /// Certificate signing requests. Missing keys are generated and stored first.
     pub(crate) fn requests(&self, role: &Role) -> Result<Pems> {
+        let _lock = self.lock()?;
         let request = |port: Port| -> Result<String> {
             let path = port.identity(&self.path).key_file;
             let key = private::read(&path)?.map_or_else(|| online::new_key(port), Ok)?;
@@ -140,7 +141,7 @@ impl IdentityDir {
     }
 
     /// Keeps a service's renewal and a command from writing at once.
-    fn lock(&self) -> Result<File> {
+    pub(crate) fn lock(&self) -> Result<File> {
         let locked = File::open(&self.path).and_then(|directory| directory.lock().map(|()| directory));
         locked.with_context(|| format!("cannot lock {}", self.path.display()))
     }

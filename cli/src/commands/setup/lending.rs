@@ -140,6 +140,9 @@ impl Service<'_> {
     pub(super) fn forget_lent(&mut self) -> Result<()> {
         self.settings.unset("relay_credential");
         self.save()?;
-        remove_directory(self.lent().path())
+        let lent = self.lent();
+        // The running master may be renewing it.
+        let _lock = lent.path().exists().then(|| lent.lock()).transpose()?;
+        remove_directory(lent.path())
     }
 }
