@@ -381,6 +381,8 @@ impl Args {
             ),
         )?;
         let has_store = self.store.zk_store;
+        let is_store_closed = self.store.zk_tls_only && self.store.zk_require_client_cert;
+        config.is_store_open = self.exposure.insecure && has_store && !is_store_closed;
         let store = self.store.into_settings(&self.detection, &self.encryption)?;
         config.store = has_store.then(|| store.clone());
         let role = if self.raft.spare { "--spare" } else { "--learner" };

@@ -237,6 +237,8 @@ pub struct MasterConfig {
     pub whitelist: Option<PathBuf>,
     /// `--former_requirement`, unless it is `none`. The network enforces it.
     pub former_requirement: Option<&'static str>,
+    /// `--insecure` has opened the ZooKeeper store. A master that joins takes over the store, and needs that flag too.
+    pub is_store_open: bool,
     /// `--firewall_rules`.
     pub firewall: Firewall,
     /// `--weights`: the first weights of a cluster that has none.
@@ -342,6 +344,7 @@ impl Default for MasterConfig {
             require_agent_domain: false,
             whitelist: None,
             former_requirement: None,
+            is_store_open: false,
             firewall: Firewall::default(),
             weights: Vec::new(),
             min_allocatable: MinAllocatable::mesos_default(),

@@ -138,10 +138,12 @@ impl Service<'_> {
                 .flags
                 .iter()
                 .filter(|(flag, _)| !is_relay || *flag != "zk_port")
-                .for_each(|(flag, value)| match enrollment::is_restriction(flag, value) {
-                    true => self.settings.set_default(flag, value),
-                    false => self.settings.set(flag, value),
-                });
+                .for_each(
+                    |(flag, value)| match flag == "insecure" || enrollment::is_restriction(flag, value) {
+                        true => self.settings.set_default(flag, value),
+                        false => self.settings.set(flag, value),
+                    },
+                );
             if !bundle.voters.is_empty() {
                 self.join_through(bundle);
             }

@@ -99,6 +99,8 @@ impl Handler<'_> {
                 .flags()
                 .into_iter()
                 .filter(|(name, value)| SHARED_FLAGS.contains(name) || enrollment::is_restriction(name, value));
+            let is_store_open = self.context.config.is_store_open;
+            let flags = flags.chain(is_store_open.then(|| ("insecure", true.to_string())));
             admission.flags = flags.map(|(name, value)| (name.to_owned(), value)).collect();
             admission.files = with_issuer(self.context, |issuer| issuer.shared_files()).await?;
             admission.files.extend(
