@@ -7,6 +7,7 @@ use std::net::Ipv4Addr;
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use nix::unistd::User;
 use seams::{Gate, GatedNetwork};
 
 use crate::flags::Declaration;
@@ -23,6 +24,11 @@ pub(crate) struct ExposureFlags {
     /// root and this process's user
     #[arg(long, switch = false)]
     pub(crate) insecure: bool,
+
+    /// Further users that the ports without authentication serve, and that can then do everything. The packaged units name
+    /// each other's
+    #[arg(long, setting = "USERS", value_delimiter = ',')]
+    local_users: Vec<String>,
 
     /// Internal: exit at once, with an error if the service needs --insecure
     #[arg(long = "check_exposure", hide = true)]
@@ -90,6 +96,9 @@ impl ExposureFlags {
         }
         let mut gate = Gate::default();
         gate.is_partial = open.lacks.is_empty();
+        if !gate.is_partial {
+            gate.users = self.local_users.iter().filter_map(|it| user_id(it)).collect();
+        }
         open.host_names.extend(dns_lookup::get_hostname());
         (gate.host_names, gate.passes_strangers) = (open.host_names, open.passes_strangers);
         if let Some(directory) = self.local_networks.clone() {
@@ -98,4 +107,10 @@ impl ExposureFlags {
         let gate = Arc::new(gate);
         GatedNetwork(BTreeMap::from_iter(open.ports.into_iter().map(|it| (it, gate.clone()))))
     }
+}
+
+fn user_id(name: &str) -> Option<u32> {
+    let user = User::from_name(name).and_then(|it| it.ok_or(nix::Error::ENOENT));
+    let warn = |error: &_| tracing::warn!(name, %error, "cannot find a user of --local_users, so it is not served");
+    Some(user.inspect_err(warn).ok()?.uid.as_raw())
 }

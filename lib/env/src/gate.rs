@@ -24,7 +24,7 @@ const REMEDY: &str = "Enable authentication, as `mesoraft init` does, or open it
 /// Returns the user of the client that is connected from the first address to the second.
 pub type FindUser = Box<dyn Fn(SocketAddr, SocketAddr) -> io::Result<Option<u32>> + Send + Sync>;
 
-/// A client that is neither root nor this process's user.
+/// A client that is neither root, nor this process's user, nor one of [`Gate::users`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Stranger {
     /// `None` if its socket is not on this host, or is already closed.
@@ -46,6 +46,8 @@ impl Stranger {
 pub struct Gate {
     /// Finds the user of each client.
     pub find_user: FindUser,
+    /// The ids of further users that are no strangers.
+    pub users: Vec<u32>,
     /// What a `Host` header may have besides an IP address and `localhost`.
     pub host_names: Vec<String>,
     /// Whether strangers get a connection. The service then has to ask [`Gate::stranger`] about each request.
@@ -61,6 +63,7 @@ impl Default for Gate {
     fn default() -> Gate {
         Gate {
             find_user: Box::new(|client, server| Ok(socket_owner(client, server)?.map(|it| it.uid))),
+            users: Vec::new(),
             host_names: Vec::new(),
             passes_strangers: false,
             is_partial: false,
@@ -148,7 +151,8 @@ impl Gate {
             }
             None
         });
-        let is_owner = uid.is_some_and(|it| it == 0 || it == nix::unistd::geteuid().as_raw());
+        let is_owner =
+            uid.is_some_and(|it| it == 0 || it == nix::unistd::geteuid().as_raw() || self.users.contains(&it));
         (!is_owner).then_some(Stranger { uid })
     }
 

@@ -59,7 +59,7 @@ class Connection:
         if not self.is_open:
             raise ConnectionError("the master has closed the connection")
         lines = "".join(f"{name}: {value}\r\n" for name, value in headers.items())
-        head = f"POST {path} HTTP/1.1\r\nHost: master\r\n{lines}Content-Length: {len(body)}\r\n\r\n"
+        head = f"POST {path} HTTP/1.1\r\nHost: localhost\r\n{lines}Content-Length: {len(body)}\r\n\r\n"
         self.stream.sendall(head.encode() + body)
 
     def until(self, end: bytes) -> Generator[None, None, bytes]:

@@ -62,7 +62,7 @@ fn a_foreign_host_header_is_rejected() -> Result<()> {
 fn another_user_gets_nothing_but_its_executor_reaches_the_agent() -> Result<()> {
     run(r#"chmod 755 .; cp $CARGO_MANIFEST_DIR/apache/executor.py .
         mesoraft $master --ip=$NET.1 --zk_port=2181 --zk_store 2> master.log &
-        mesoraft $agent --ip=$NET.2 2> agent.log &
+        mesoraft $agent --ip=$NET.2 --local_users=bin 2> agent.log &
         eventually has_agents 1
         curl -sN --noproxy '*' -D head -o events -H Content-Type:application/json $NET.1:5050/api/v1/scheduler \
             -d '{"type": "SUBSCRIBE", "subscribe": {"framework_info": {"name": "f", "user": "nobody"}}}' &
@@ -83,6 +83,7 @@ END
         eventually 'grep -a TASK_RUNNING events'
 
         for path in 1:5050/state 1:5150/ 1:2181/ 2:5051/state 2:5051/files/debug; do test $(user=$nobody plain $path) = 403; done
+        test $(user='setpriv --reuid=bin --regid=bin --clear-groups' plain 2:5051/state) = 200
         framework=$(grep -oP '"framework_id": \{.*?\}' accept)
         heartbeat() { plain 2:5051/api/v1/executor -H $json -d "{\"type\": \"HEARTBEAT\", \"executor_id\": {\"value\": \"e\"}, $framework}"; }
         test "$(user=$nobody heartbeat),$(user=$other heartbeat)" = 202,403

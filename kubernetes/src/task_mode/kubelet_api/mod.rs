@@ -1,6 +1,6 @@
 //! What the API server asks kubelets for, answered for every agent by this one process: logs, exec, attach, and what pods use.
 //!
-//! Nodes name this address as theirs. Who may ask: whoever shows a certificate of the given authority; without one, only root
+//! Nodes name this address as theirs. Clients need a certificate of the given authority; without one, it serves only root
 //! and this process's user.
 
 mod logs;

@@ -40,7 +40,7 @@ pub fn socket_owner(client: SocketAddr, server: SocketAddr) -> io::Result<Option
         return Err(io::ErrorKind::UnexpectedEof.into());
     }
     let (uid, inode) = (u32::from_ne_bytes(uid), u32::from_ne_bytes(inode));
-    // A closed socket has no inode, and may be reported with uid 0 whoever has had it.
+    // A closed socket has no inode, and may be reported with uid 0 regardless of its owner.
     Ok((state != TCP_LISTEN && (uid, inode) != (0, 0)).then_some(SocketOwner { uid, inode }))
 }
 

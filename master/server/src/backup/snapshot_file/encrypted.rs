@@ -111,7 +111,7 @@ impl Write for Encrypting<'_> {
     }
 }
 
-/// Errors: also, the registry cannot be read back. Whoever lacks the key could not notice that.
+/// Errors: also, the registry cannot be read back. A client without the key could not notice that.
 pub(super) fn write(cipher: Cipher, registry: &Registry, out: &mut dyn Write) -> io::Result<()> {
     let (mut copy, check) = io::pipe()?;
     let (cipher, contents) = std::thread::scope(|scope| {
