@@ -110,6 +110,7 @@ fn restarts_keep_tasks(server: &Server, reinstall: &str) -> Result<()> {
     server.run(
         r"systemctl stop mesoraft-agent
         printf '[Service]\nEnvironmentFile=/etc/mesoraft/agent\nExecStart=mesoraft agent\n' > /etc/systemd/system/mesoraft-agent.service
+        echo MESOS_LOCAL_USERS=mesoraft >> /etc/mesoraft/agent
         systemctl daemon-reload; systemctl start mesoraft-agent
         systemctl show -p KillMode mesoraft-agent | grep control-group",
     )?;
