@@ -192,6 +192,10 @@ pub(crate) struct Actor {
     disk: disk::DiskWatch,
     /// Of containerd or of file descriptors, as last reported to the leader.
     outage: Option<String>,
+    /// Names the persistent volumes that are missing.
+    missing_volumes: Option<String>,
+    /// Their disks may hang, so they are looked at only after a start and after a failure.
+    doubts_volumes: bool,
     progress: seams::stalls::Guard,
     /// Processes whose status could not be read for lack of file descriptors, and whether their supervisor has ended.
     unread: BTreeMap<String, bool>,
@@ -222,6 +226,8 @@ impl Actor {
             drivers: drivers::Drivers::new(&seams, links.self_address()),
             disk: disk::DiskWatch::new(now),
             outage: None,
+            missing_volumes: None,
+            doubts_volumes: true,
             progress: seams::stalls::event_loop("the agent's event loop"),
             unread: BTreeMap::new(),
             unsettled: Vec::new(),
@@ -485,6 +491,7 @@ impl Actor {
             self.next_sweep = now + SWEEP_INTERVAL;
             self.sweep(now);
             self.check_outage();
+            self.check_volumes();
             self.confirm_identity();
         }
         if self.next_heartbeat <= now {

@@ -36,6 +36,8 @@ pub(crate) struct Groups {
     pub(crate) containers: Option<Root>,
     /// Why memory is not limited, although `--isolation` asks for that.
     pub(crate) unlimited_memory: Option<String>,
+    /// Why root cannot give tasks namespaces of their own on this host.
+    pub(crate) no_namespaces: Option<String>,
     /// Where supervisors go; see [`crate::supervisor::shelter`].
     pub(crate) supervisors: Vec<PathBuf>,
 }

@@ -51,6 +51,7 @@ mod identity;
 mod members;
 mod messages;
 mod output;
+mod persistent;
 mod processes;
 mod reconfiguration;
 mod registration;

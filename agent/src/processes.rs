@@ -7,7 +7,7 @@ mod starting;
 
 use std::fs::OpenOptions;
 use std::io::{BufRead, BufReader, Write};
-use std::os::unix::fs::{MetadataExt, OpenOptionsExt, chown, symlink};
+use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
 use nix::sys::signal::{Signal, killpg};
@@ -15,7 +15,7 @@ use nix::sys::stat::Mode;
 use nix::unistd::Pid;
 use tokio::sync::mpsc;
 
-pub(crate) use self::starting::{Held, Supervisors};
+pub(crate) use self::starting::{Held, Supervisors, let_others_pass};
 use crate::disk::if_present;
 use crate::spec::{ProcessStatus, names, start_ticks};
 use crate::storage;
@@ -42,33 +42,6 @@ pub(crate) fn remove_volume(path: &Path, aside: &Path) -> std::io::Result<()> {
             tracing::warn!(%error, path = %parent.display(), "cannot remove the contents of a volume");
         }
     });
-    Ok(())
-}
-
-/// Updates a running executor's links to persistent volumes. None of these calls follows a name that the executor controls.
-pub(crate) fn link_volumes(links: &crate::book::VolumeLinks, work_dir: &Path) -> Result<(), StoreError> {
-    let leads_to = |link: &Path, volume: &Path| link.read_link().is_ok_and(|target| target == volume);
-    for (name, volume) in &links.stale {
-        let link = links.sandbox.join(name);
-        if leads_to(&link, volume) {
-            std::fs::remove_file(&link).map_err(StoreError::io("remove", &link))?;
-        }
-    }
-    for (name, volume) in &links.wanted {
-        let link = links.sandbox.join(name);
-        let owner = links
-            .sandbox
-            .metadata()
-            .map_err(StoreError::io("stat", &links.sandbox))?;
-        crate::store::create_directories(volume)?;
-        starting::let_others_pass(volume, work_dir)?;
-        if owner.uid() != 0 && !links.in_use.contains(volume) {
-            chown(volume, Some(owner.uid()), Some(owner.gid())).map_err(StoreError::io("chown", volume))?;
-        }
-        if !leads_to(&link, volume) {
-            symlink(volume, &link).map_err(StoreError::io("link a volume at", &link))?;
-        }
-    }
     Ok(())
 }
 

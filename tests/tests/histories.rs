@@ -42,4 +42,6 @@ with_each_history! {
     separation::an_agent_is_sent_grants_and_never_a_password,
     separation::an_agents_token_yields_no_other_role_or_address,
     separation::what_an_agent_holds_opens_nothing_else,
+    tenants::a_running_task_stays_and_status_names_what_its_framework_lacks,
+    tenants::a_znode_belongs_to_the_identity_that_has_created_it,
 }

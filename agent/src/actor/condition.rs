@@ -4,6 +4,7 @@ use bytes::Bytes;
 
 use super::Actor;
 use crate::messages;
+use crate::persistent::REMEDY;
 
 const DISK_FULL: &str = "the disk of its work directory is full";
 const NO_DESCRIPTORS: &str = "it has no file descriptors left";
@@ -22,6 +23,9 @@ struct Condition {
     /// Why it cannot limit the memory of tasks. Masters up to 0.6.0 skip it.
     #[prost(string, tag = "4")]
     unlimited_memory: String,
+    /// Why it cannot keep the tasks of frameworks apart.
+    #[prost(string, tag = "5")]
+    unisolated: String,
 }
 
 impl Actor {
@@ -32,7 +36,14 @@ impl Actor {
         settings.extend(self.book.principals.warnings());
         let condition = Condition {
             reason: reason.unwrap_or_default().to_owned(),
-            warning: seams::stalls::warnings().join(", and "),
+            warning: Vec::from_iter(
+                self.missing_volumes
+                    .clone()
+                    .into_iter()
+                    .chain(seams::stalls::warnings()),
+            )
+            .join(", and "),
+            unisolated: self.book.lack_of_isolation().unwrap_or_default().to_owned(),
             unlimited_memory: self.book.groups.unlimited_memory.clone().unwrap_or_default(),
             setting: match &settings[..] {
                 [] => String::new(),
@@ -46,6 +57,26 @@ impl Actor {
     pub(super) fn send_condition(&self) {
         if let Some(leader) = self.leader.as_ref().filter(|_| self.is_registered) {
             self.send(&leader.pid, messages::CONDITION, self.condition());
+        }
+    }
+
+    pub(super) fn check_volumes(&mut self) {
+        if !std::mem::take(&mut self.doubts_volumes) && self.missing_volumes.is_none() {
+            return;
+        }
+        let mut missing = self.book.volume_directories();
+        missing.retain(|path| !self.host.has_volume(path));
+        let warning = missing.first().map(|first| {
+            let count = missing.len();
+            format!(
+                "persistent volumes are missing ({count}), so their tasks fail; {REMEDY}: {}",
+                first.display()
+            )
+        });
+        if warning != self.missing_volumes {
+            warning.iter().for_each(|it| tracing::error!("{it}"));
+            self.missing_volumes = warning;
+            self.send_condition();
         }
     }
 

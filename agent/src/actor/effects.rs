@@ -69,6 +69,7 @@ impl Actor {
                     }
                     Err(text) => {
                         tracing::error!(process, "{text}");
+                        self.doubts_volumes = true;
                         self.book.process_changed(&process, &ProcessStatus::failed(text));
                     }
                 }
@@ -77,6 +78,7 @@ impl Actor {
             Effect::LinkVolumes(links) => {
                 if let Err(text) = self.host.link_volumes(&links) {
                     tracing::error!("{text}");
+                    self.doubts_volumes = true;
                     self.book.linking_failed(&links, &text);
                 }
             }
@@ -86,13 +88,15 @@ impl Actor {
                 self.streams.remove(&container_id);
                 self.close_driver(&container_id);
             }
-            Effect::CreateVolume { path } => {
-                if let Err(error) = self.host.create_volume(&path) {
-                    // Tried again when a task needs it, which then fails with the reason.
+            Effect::CreateVolume { path } => match self.host.create_volume(&path) {
+                Ok(()) => self.book.volume_created(&path),
+                Err(error) => {
+                    // Tried again at the next launch.
                     let error: &dyn std::error::Error = &error;
                     tracing::error!(error, path = %path.display(), "cannot create a volume");
+                    self.doubts_volumes = true;
                 }
-            }
+            },
             Effect::RemoveVolume { path, aside } => match self.host.remove_volume(&path, aside) {
                 Ok(()) => self.book.volume_removed(&path),
                 Err(error) => tracing::error!(%error, path = %path.display(), "cannot remove a volume"),

@@ -16,6 +16,8 @@ pub(crate) struct Ownership {
     pub(crate) container_id: String,
     pub(crate) sandbox: PathBuf,
     pub(crate) user: String,
+    /// Of its framework.
+    pub(crate) principal: Option<String>,
 }
 
 impl Book {
@@ -28,6 +30,7 @@ impl Book {
                 container_id: run.container_id.clone(),
                 sandbox: self.layout.sandbox(&run.agent_id, id, run.id(), &run.container_id),
                 user: executor_user(&run.info, &framework.info).to_owned(),
+                principal: framework.info.principal.clone(),
             }));
         }
         all
@@ -40,7 +43,11 @@ impl Book {
             // Oldest first, so that an executor's newest run decides about `latest`.
             for run in framework.completed.iter().chain(framework.executors.values()) {
                 let latest = format!("/frameworks/{id}/executors/{}/runs/latest", run.id());
-                if rights.allows(Action::AccessSandboxes, Some(executor_user(&run.info, &framework.info))) {
+                if framework.allows(
+                    rights,
+                    Action::AccessSandboxes,
+                    executor_user(&run.info, &framework.info),
+                ) {
                     let sandbox = self.layout.sandbox(&run.agent_id, id, run.id(), &run.container_id);
                     let sandbox = sandbox.display().to_string();
                     paths.extend([latest, sandbox.clone()].map(|path| (path, sandbox.clone())));
@@ -55,7 +62,7 @@ impl Book {
     /// The frameworks that the caller may see.
     pub(super) fn frameworks_seen(&self, rights: &Rights) -> impl Iterator<Item = &Framework> {
         let frameworks = self.frameworks.values();
-        frameworks.filter(|framework| rights.allows(Action::ViewFrameworks, Some(&framework.info.user)))
+        frameworks.filter(|framework| framework.allows(rights, Action::ViewFrameworks, &framework.info.user))
     }
 
     /// Errors: the message for every task of a launch that this agent's own `run_tasks` forbid. Mesos puts the whole task into
@@ -90,18 +97,23 @@ impl Book {
 }
 
 impl Framework {
+    fn allows(&self, rights: &Rights, action: Action, user: &str) -> bool {
+        rights.allows_of(action, user, self.info.principal.as_deref())
+    }
+
     /// Whether the caller may see this run of one of its executors.
     pub(super) fn shows_executor(&self, rights: &Rights, run: &Executor) -> bool {
-        rights.allows(Action::ViewExecutors, Some(executor_user(&run.info, &self.info)))
+        self.allows(rights, Action::ViewExecutors, executor_user(&run.info, &self.info))
     }
 
     /// The tasks of a run that the caller may see.
     pub(super) fn tasks_seen<'a>(&self, rights: &Rights, run: &'a Executor) -> impl Iterator<Item = &'a TaskEntry> {
         run.tasks.values().filter(move |entry| {
             let own = entry.info.command.as_ref().and_then(|command| command.user.as_deref());
-            rights.allows(
+            self.allows(
+                rights,
                 Action::ViewTasks,
-                Some(own.unwrap_or(executor_user(&run.info, &self.info))),
+                own.unwrap_or(executor_user(&run.info, &self.info)),
             )
         })
     }

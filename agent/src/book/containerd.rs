@@ -94,16 +94,6 @@ impl Book {
             self.uses_containerd(info.as_ref()),
         );
         spec.setup.warnings.extend(ignored);
-        let skipped = task
-            .iter()
-            .flat_map(|it| volumes::skipped(&it.resources))
-            .chain(volumes::skipped(&run.info.resources));
-        spec.setup.warnings.extend(skipped.map(|path| {
-            format!(
-                "{}the persistent volume {path:?} must be a single name",
-                ignored::PREFIX
-            )
-        }));
 
         let docker = info
             .as_ref()

@@ -2,9 +2,10 @@
 
 use proto::v1::container_info::docker_info::Network;
 use proto::v1::linux_info::IpcMode;
-use proto::v1::{ContainerInfo, Label, LinuxInfo, TaskStatus};
+use proto::v1::{ContainerInfo, Label, TaskStatus};
 
 use super::model::TaskEntry;
+use super::setup::names_capabilities;
 use crate::containers::request::{is_docker, mesos_image};
 
 pub(super) const PREFIX: &str = "ignored a container setting: ";
@@ -21,16 +22,12 @@ pub(super) fn settings(own: &ContainerInfo, parent: &ContainerInfo, uses_contain
         .collect()
 }
 
-#[allow(deprecated)]
 fn not_inherited(
     own: &ContainerInfo,
     parent: &ContainerInfo,
     uses_containerd: bool,
 ) -> impl Iterator<Item = &'static str> {
     let [linux, outer] = [own, parent].map(|it| it.linux_info.clone().unwrap_or_default());
-    let has_capabilities = |it: &LinuxInfo| {
-        it.capability_info.is_some() || it.effective_capabilities.is_some() || it.bounding_capabilities.is_some()
-    };
     let is_mounted = |path: &str| own.volumes.iter().any(|it| it.container_path == path);
     // Frameworks often repeat the tasks' settings for the executor, and then miss nothing.
     let fields = [
@@ -50,7 +47,7 @@ fn not_inherited(
         ),
         (
             "the capabilities",
-            has_capabilities(&outer) && !has_capabilities(&linux),
+            names_capabilities(parent) && !names_capabilities(own),
         ),
         (
             "'linux_info.share_pid_namespace'",

@@ -335,6 +335,9 @@ impl Book {
             .iter()
             .flat_map(|task| &task.resources)
             .chain(&launch.executor.resources);
+        if let Some(text) = resources.clone().find_map(volumes::unattachable) {
+            return Some((invalid, text));
+        }
         let unknown = resources.into_iter().find(|resource| !self.knows_resource(resource))?;
         Some((
             Reason::ResourcesUnknown,
@@ -373,9 +376,7 @@ impl Book {
             ..
         } = launch;
         let executor_id = executor.executor_id.value.clone();
-        for task in &tasks {
-            volumes::warn_of_skipped(&framework_id, &executor_id, Some(&task.task_id.value), &task.resources);
-        }
+        self.create_pending_volumes();
         let user = framework.user.clone();
         let known = self
             .frameworks
@@ -391,7 +392,6 @@ impl Book {
         known.pid = pid.filter(|pid| libprocess::Upid::parse(pid).is_some());
         let is_new = !known.executors.contains_key(&executor_id);
         if is_new {
-            volumes::warn_of_skipped(&framework_id, &executor_id, None, &executor.resources);
             self.create_executor(&framework_id, executor, kind, agent_id.clone());
         }
         let Some(run) = self.executor_mut(&framework_id, &executor_id) else {
@@ -460,6 +460,8 @@ impl Book {
             agent_id,
             token: (kind == ExecutorKind::Custom).then(|| libprocess::Token::random(&self.seams)),
             is_exempt: (self.frameworks.get(framework)).is_some_and(|it| super::executor_tokens::is_exempt(&it.info)),
+            is_isolated: (self.frameworks.get(framework))
+                .is_some_and(|it| super::isolation::tenant_of(&it.info).is_isolated),
             was_rejected: false,
             state,
             tasks: Default::default(),

@@ -17,6 +17,7 @@ mod executor_tokens;
 mod garbage;
 mod identity;
 mod ignored;
+mod isolation;
 mod kill;
 mod launch;
 mod limits;

@@ -121,6 +121,8 @@ pub(crate) struct Executor {
     pub(crate) token: Option<Token>,
     /// Its framework was exempt from sending tokens when it was launched.
     pub(crate) is_exempt: bool,
+    /// The masters asked for isolation when it was launched.
+    pub(crate) is_isolated: bool,
     /// A call in its name lacked the token, and it has not subscribed since.
     pub(crate) was_rejected: bool,
     /// The address of a v0 executor that has registered.

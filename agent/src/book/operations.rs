@@ -34,6 +34,8 @@ pub(super) struct Operations {
     pub(super) seen: VecDeque<Bytes>,
     /// Directories of destroyed volumes that are still in their place.
     pub(super) destroyed: BTreeSet<String>,
+    /// Directories of new volumes that may not exist yet. No other is ever created: a missing one has had data.
+    pub(super) uncreated: BTreeSet<PathBuf>,
     is_timed: bool,
 }
 
@@ -120,11 +122,30 @@ impl Book {
         }
         for path in present.difference(&former) {
             self.operations.destroyed.remove(&path.display().to_string());
+            self.operations.uncreated.insert(path.clone());
             self.effects.push(Effect::CreateVolume { path: path.clone() });
         }
     }
 
+    /// Tries again to create the volumes that a crash or a disk's error has left undone.
+    pub(super) fn create_pending_volumes(&mut self) {
+        let paths = self.operations.uncreated.iter().cloned();
+        self.effects.extend(paths.map(|path| Effect::CreateVolume { path }));
+    }
+
+    pub(crate) fn volume_created(&mut self, path: &Path) {
+        if self.operations.uncreated.remove(path) {
+            self.save_agent();
+        }
+    }
+
+    /// The directories that should exist.
+    pub(crate) fn volume_directories(&self) -> BTreeSet<PathBuf> {
+        self.volumes(&self.checkpointed_resources)
+    }
+
     fn remove_volume(&mut self, path: PathBuf) {
+        self.operations.uncreated.remove(&path);
         self.operations.destroyed.insert(path.display().to_string());
         let aside = path.with_file_name(format!("{SET_ASIDE}{}", self.uuid_text()));
         self.effects.push(Effect::RemoveVolume { path, aside });
@@ -186,6 +207,7 @@ impl Book {
         pending: Vec<UpdateOperationStatusMessage>,
         seen: Vec<Bytes>,
         destroyed: Vec<String>,
+        uncreated: Vec<String>,
     ) {
         for update in pending {
             if let Some(uuid) = &update.operation_uuid {
@@ -200,11 +222,12 @@ impl Book {
                 self.remove_volume(path);
             }
         }
+        self.operations.uncreated = uncreated.into_iter().map(PathBuf::from).collect();
         if AgentBug::VolumeWiped.is_injected() {
             present.iter().for_each(|path| self.remove_volume(path.clone()));
+            self.operations.uncreated = present;
         }
-        self.effects
-            .extend(present.into_iter().map(|path| Effect::CreateVolume { path }));
+        self.create_pending_volumes();
     }
 }
 

@@ -45,7 +45,8 @@ impl Book {
         let has_image = image.is_some() || self.uses_containerd(entry.info.container.as_ref());
         volumes.mount_persistent(&entry.info.resources, &self.layout, has_image);
         let checks = checks::read(&entry.info)?;
-        let setup = self.setup(run, Some(&entry.info))?;
+        let directory = self.layout.process(framework, &run.container_id, &process_id);
+        let setup = self.setup(&known.info, run, Some(&entry.info), &directory)?;
         volumes
             .volumes
             .extend(shared_memory(entry.info.container.as_ref(), &setup, image.is_some()));
@@ -94,7 +95,6 @@ impl Book {
             ..self.command_spec(&command, known)
         };
         let spec = self.containerized(spec, run, Some(&entry.info))?;
-        let directory = self.layout.process(framework, &run.container_id, &process_id);
         self.processes.insert(
             process_id.clone(),
             ProcessOwner {
@@ -159,7 +159,8 @@ impl Book {
         variables.retain(|(name, value)| name != "MESOS_LOCAL" || !value.is_empty());
         variables.extend(environment_of(&command)?);
         let limits = self.executor_cgroup(run);
-        let setup = self.setup(run, None)?;
+        let directory = self.layout.process(framework, &container_id, &container_id);
+        let setup = self.setup(&known.info, run, None, &directory)?;
         volumes
             .volumes
             .extend(shared_memory(run.info.container.as_ref(), &setup, image.is_some()));
@@ -182,7 +183,6 @@ impl Book {
         if let Some(run) = self.executor_mut(framework, executor) {
             run.ignored.clone_from(&spec.setup.warnings);
         }
-        let directory = self.layout.process(framework, &container_id, &container_id);
         self.processes.insert(
             container_id,
             ProcessOwner {

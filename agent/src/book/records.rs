@@ -15,6 +15,12 @@ impl Book {
             operations: self.operations.pending.values().cloned().collect(),
             seen_operations: self.operations.seen.iter().cloned().collect(),
             destroyed_volumes: self.operations.destroyed.iter().cloned().collect(),
+            uncreated_volumes: self
+                .operations
+                .uncreated
+                .iter()
+                .map(|it| it.display().to_string())
+                .collect(),
         };
         self.changes.write(self.layout.agent(), record::encode(&record));
     }
@@ -79,6 +85,7 @@ pub(super) fn executor_record(executor: &Executor) -> ExecutorRecord {
         driver: executor.driver.as_ref().map(ToString::to_string),
         token: executor.token.map(libprocess::Token::expose),
         is_exempt: executor.is_exempt,
+        is_isolated: executor.is_isolated,
         has_default_container: executor.has_default_container,
         abandoned: executor.is_abandoned,
         terminating: executor.state == ExecutorState::Terminating,

@@ -20,7 +20,12 @@ impl Book {
             self.drain = agent.drain;
             self.info.id = agent.info.as_ref().and_then(|info| info.id.clone());
             self.registered_info = agent.info;
-            self.restore_operations(agent.operations, agent.seen_operations, agent.destroyed_volumes);
+            self.restore_operations(
+                agent.operations,
+                agent.seen_operations,
+                agent.destroyed_volumes,
+                agent.uncreated_volumes,
+            );
         }
         self.denied.restore(recovered.denied);
         let orphans = recovered.orphans.into_iter();
@@ -178,6 +183,7 @@ fn restored_executor(found: RecoveredExecutor, framework: &FrameworkInfo) -> Opt
         driver: record.driver.as_deref().and_then(libprocess::Upid::parse),
         token: record.token.as_deref().and_then(libprocess::Token::parse),
         is_exempt: record.is_exempt,
+        is_isolated: record.is_isolated,
         was_rejected: false,
         state: if record.exit_status.is_some() {
             ExecutorState::Terminated

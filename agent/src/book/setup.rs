@@ -3,15 +3,20 @@
 //! A setting that cannot be applied fails the task if it is a security restriction. Otherwise it yields a warning,
 //! because an Apache Mesos agent without the corresponding isolator runs such a task too.
 
+use std::path::Path;
+
 use nix::sys::resource::RLIM_INFINITY;
 use proto::v1::capability_info::Capability;
 use proto::v1::linux_info::IpcMode;
 use proto::v1::r_limit_info::RLimit;
-use proto::v1::{CapabilityInfo, ContainerInfo, LinuxInfo, TaskInfo};
+use proto::v1::{CapabilityInfo, ContainerInfo, FrameworkInfo, LinuxInfo, TaskInfo};
 
+use super::isolation::tenant_of;
 use super::{Book, Executor};
 use crate::TaskSettings;
 use crate::containers::ipc;
+use crate::containers::oci::capabilities::mask_for_image_dir;
+use crate::containers::request::mesos_image;
 use crate::spec::{Capabilities, Rlimit, Setup, Volume, VolumeSource};
 
 /// The protocol adds this to the kernel's number of a capability.
@@ -21,10 +26,24 @@ const CAPABILITY_BASE: i32 = Capability::Chown as i32;
 const HOSTNAME_BYTES_MAX: usize = 64;
 
 impl Book {
-    /// The setup of a task's process, or without a task of the executor's.
+    /// The setup of a task's process, or without a task of the executor's. `directory` is that of its supervisor.
     ///
     /// Errors: a message for the task's status.
-    pub(super) fn setup(&self, run: &Executor, task: Option<&TaskInfo>) -> Result<Setup, String> {
+    pub(super) fn setup(
+        &self,
+        framework: &FrameworkInfo,
+        run: &Executor,
+        task: Option<&TaskInfo>,
+        directory: &Path,
+    ) -> Result<Setup, String> {
+        let tenant = tenant_of(framework);
+        let mut setup = self.requested_setup(run, task, tenant.is_restricted)?;
+        setup.tenant = tenant;
+        self.isolate(&mut setup, (framework, run, task), directory);
+        Ok(setup)
+    }
+
+    fn requested_setup(&self, run: &Executor, task: Option<&TaskInfo>, is_restricted: bool) -> Result<Setup, String> {
         if self.uses_containerd(task.map_or(&run.info.container, |task| &task.container).as_ref()) {
             return Ok(Setup::default());
         }
@@ -40,11 +59,19 @@ impl Book {
             self.is_root,
         )
         .map_err(|error| format!("Failed to launch container: {error}"))?;
+        if self.is_root && container.is_some_and(|it| mesos_image(it).is_some() && !names_capabilities(it)) {
+            let Capabilities { effective, bounding } = setup.capabilities.unwrap_or(Capabilities {
+                effective: 0,
+                bounding: u64::MAX,
+            });
+            let bounding = bounding & (effective | mask_for_image_dir(is_restricted));
+            setup.capabilities = Some(Capabilities { effective, bounding });
+        }
         let outer = parent
             .and_then(|it| it.linux_info.as_ref())
             .filter(|it| it.ipc_mode() == IpcMode::Private);
         if let Some(outer) = outer.filter(|_| self.is_root && !setup.has_private_ipc) {
-            setup.group_ipc = Some(self.layout.containers().join(ipc::LEASES).join(&run.container_id));
+            setup.group_ipc = Some(self.group_lease(run));
             setup.shm_bytes = shm_bytes(outer, &self.config.tasks);
         }
         for warning in &setup.warnings {
@@ -120,7 +147,6 @@ fn translate(
         hostname: hostname.filter(|name| is_root && is_valid(name)).cloned(),
         has_private_ipc: has_private_ipc && is_root,
         shm_bytes: shm_bytes(&linux, settings),
-        group_ipc: None,
         has_private_pids: has_private_pids && !has_image,
         searches_working_directory: true,
         warnings: ignored
@@ -128,6 +154,13 @@ fn translate(
             .filter(|(applies, _)| *applies)
             .map(|(_, reason)| format!("{}{reason}", super::ignored::PREFIX))
             .collect(),
+        ..Setup::default()
+    })
+}
+
+pub(super) fn names_capabilities(container: &ContainerInfo) -> bool {
+    container.linux_info.as_ref().is_some_and(|it| {
+        it.capability_info.is_some() || it.effective_capabilities.is_some() || it.bounding_capabilities.is_some()
     })
 }
 
@@ -139,10 +172,11 @@ fn shm_bytes(linux: &LinuxInfo, settings: &TaskSettings) -> Option<u64> {
 }
 
 /// The `/dev/shm` of the task group or the host, if the container needs a mount for it. As in Mesos, a member without
-/// `ipc_mode` shares only the group's namespace.
+/// `ipc_mode` shares only the group's namespace, unless it must not see the host's.
 pub(super) fn shared_memory(container: Option<&ContainerInfo>, setup: &Setup, has_image: bool) -> Option<Volume> {
     const SHM: &str = "/dev/shm";
-    let is_shared = container?.linux_info.as_ref()?.ipc_mode() == IpcMode::ShareParent;
+    let mode = container.and_then(|it| it.linux_info.as_ref()).map(LinuxInfo::ipc_mode);
+    let is_shared = mode == Some(IpcMode::ShareParent) || (setup.privacy.is_some() && setup.group_ipc.is_some());
     let path = setup
         .group_ipc
         .as_ref()

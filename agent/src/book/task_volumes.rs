@@ -16,6 +16,10 @@ pub(crate) struct VolumeLinks {
     pub(crate) stale: Vec<(String, PathBuf)>,
     /// Those that keep their owner.
     pub(crate) in_use: Vec<PathBuf>,
+    /// Those that the executor or its running tasks have.
+    pub(crate) kept: Vec<PathBuf>,
+    /// The directory of the executor's supervisor.
+    pub(crate) process: PathBuf,
     framework: String,
     executor: String,
     container: String,
@@ -30,8 +34,13 @@ pub(super) fn unsupported(executor: &ExecutorInfo, tasks: &[TaskInfo]) -> Option
         let disk = resource.disk.as_ref()?;
         let id = &disk.persistence.as_ref()?.id;
         let is_executors = executor.resources.iter().any(|own| own.disk == resource.disk);
-        (!is_executors && (has_image || disk.volume.as_ref()?.mode() == volume::Mode::Ro)).then(|| {
-            format!("persistent volume '{id}' must be a resource of the executor if it is read-only or the executor has an image")
+        let mount = disk.volume.as_ref()?;
+        let needs_mount = has_image || mount.mode() == volume::Mode::Ro || mount.container_path.starts_with('/');
+        (!is_executors && needs_mount).then(|| {
+            format!(
+                "persistent volume '{id}' must be a resource of the executor if it is read-only, its path is absolute, or the \
+                 executor has an image"
+            )
         })
     };
     tasks.iter().flat_map(|task| &task.resources).find_map(problem)
@@ -93,6 +102,8 @@ impl Book {
             wanted,
             stale,
             in_use: self.volumes_in_use(run),
+            kept: used.into_iter().chain(own).map(|(_, volume)| volume).collect(),
+            process: self.layout.process(framework, &run.container_id, &run.container_id),
             framework: framework.to_owned(),
             executor: executor.to_owned(),
             container: run.container_id.clone(),

@@ -10,6 +10,8 @@ use secrecy::SecretSlice;
 
 use crate::spec::{Volume, VolumeSource, secret_mode};
 
+const EXPECTED_PATH: &str = "expected a path without '..' below '/' or the sandbox";
+
 /// Where volumes that show a directory of a sandbox find it.
 #[derive(Debug)]
 pub(super) struct Sandboxes {
@@ -32,24 +34,32 @@ pub(super) struct Volumes {
 
 impl Volumes {
     /// Mounts persistent volumes at their own directory where the sandbox's link is not enough: a link cannot be
-    /// read-only, and an image lacks its target. Other volumes that show a part of a read-only one become read-only too.
+    /// read-only, and an image lacks its target. Other volumes that show a part of a read-only one become read-only too. One
+    /// with an absolute path is mounted there as well.
     pub(super) fn mount_persistent(&mut self, resources: &[Resource], layout: &crate::store::Layout, has_image: bool) {
         for resource in resources {
             let mount = resource.disk.as_ref().and_then(|disk| disk.volume.as_ref());
             let is_read_only = mount.is_some_and(|mount| mount.mode() == volume::Mode::Ro);
-            let Some(directory) = layout.volume(resource).filter(|_| is_read_only || has_image) else {
+            let Some(directory) = layout.volume(resource) else {
                 continue;
             };
+            let absolute = mount
+                .and_then(|it| mount_path(&it.container_path))
+                .filter(|it| it.is_absolute());
             for volume in &mut self.volumes {
                 if matches!(&volume.source, VolumeSource::Directory { root, .. } if *root == directory) {
                     volume.is_read_only |= is_read_only;
                 }
             }
-            self.volumes.push(Volume {
-                container_path: directory.clone(),
-                source: VolumeSource::Host { path: directory },
-                is_read_only,
-            });
+            let own = (is_read_only || has_image).then(|| directory.clone());
+            self.volumes
+                .extend(own.into_iter().chain(absolute).map(|container_path| Volume {
+                    container_path,
+                    source: VolumeSource::Host {
+                        path: directory.clone(),
+                    },
+                    is_read_only,
+                }));
         }
     }
 }
@@ -67,15 +77,43 @@ pub(super) fn read(container: Option<&ContainerInfo>, sandboxes: &Sandboxes) -> 
                 volume.container_path
             )
         };
-        read.volumes.push(Volume {
-            container_path: inside(&volume.container_path)
-                .filter(|path| !path.as_os_str().is_empty() && path != Path::new("/"))
-                .ok_or_else(|| failed("expected a path without '..' below '/' or the sandbox".into()))?,
+        let volume = Volume {
+            container_path: mount_path(&volume.container_path).ok_or_else(|| failed(EXPECTED_PATH.into()))?,
             source: source.map_err(failed)?,
             is_read_only: volume.mode == volume::Mode::Ro as i32,
-        });
+        };
+        let nested = persistent_below(&volume, sandboxes);
+        read.volumes.extend([volume].into_iter().chain(nested));
     }
     Ok(read)
+}
+
+/// A default executor's sandbox has no links to its volumes, so a member that mounts a directory above one needs it mounted too.
+fn persistent_below(outer: &Volume, sandboxes: &Sandboxes) -> Vec<Volume> {
+    let VolumeSource::Directory { root, path, is_open } = &outer.source else {
+        return Vec::new();
+    };
+    let nested = |(name, directory): &(String, PathBuf)| {
+        let rest = Path::new(name).strip_prefix(path).ok().filter(|it| it.is_relative())?;
+        Some(Volume {
+            container_path: outer.container_path.join(rest),
+            source: VolumeSource::Directory {
+                root: directory.clone(),
+                path: PathBuf::new(),
+                is_open: *is_open,
+            },
+            is_read_only: outer.is_read_only,
+        })
+    };
+    let of_parent = sandboxes
+        .persistent
+        .iter()
+        .filter(|_| sandboxes.parent.as_ref() == Some(root));
+    of_parent.filter_map(nested).collect()
+}
+
+fn mount_path(path: &str) -> Option<PathBuf> {
+    inside(path).filter(|path| !path.as_os_str().is_empty() && path != Path::new("/"))
 }
 
 /// A path without anything that leads upwards; the rest of it as it is.
@@ -154,50 +192,31 @@ fn shared(path: &str, sandboxes: &Sandboxes, is_open: bool) -> Result<VolumeSour
     let parent = sandboxes.parent.as_ref();
     let parent = parent.ok_or("only containers of a task group have a parent with a sandbox")?;
     let path = path.trim_start_matches("./");
-    let (first, rest) = path.split_once('/').unwrap_or((path, ""));
-    let persistent = sandboxes.persistent.iter().find(|(name, _)| name == first);
-    match persistent {
-        Some((_, volume)) => directory(volume, rest, is_open),
+    let mut persistent = sandboxes.persistent.iter();
+    match persistent.find_map(|(name, volume)| Some((volume, Path::new(path).strip_prefix(name).ok()?.to_str()?))) {
+        Some((volume, rest)) => directory(volume, rest, is_open),
         None => directory(parent, path, is_open),
     }
 }
 
-/// Persistent volumes among resources: the name in the sandbox that the framework gave, and the directory.
+/// Persistent volumes among resources: the path that the framework gave, and the directory.
 pub(super) fn persistent(resources: &[Resource], layout: &crate::store::Layout) -> Vec<(String, PathBuf)> {
     let link = |resource: &Resource| {
-        let name = persistent_path(resource).filter(|path| is_single_name(path))?;
-        Some((name.to_owned(), layout.volume(resource)?))
+        let path = mount_path(persistent_path(resource)?)?;
+        Some((path.display().to_string(), layout.volume(resource)?))
     };
     resources.iter().filter_map(link).collect()
 }
 
 fn persistent_path(resource: &Resource) -> Option<&str> {
     let disk = resource.disk.as_ref().filter(|disk| disk.persistence.is_some())?;
-    Some(&disk.volume.as_ref()?.container_path)
+    Some(disk.volume.as_ref().map_or("", |it| &it.container_path))
 }
 
-fn is_single_name(path: &str) -> bool {
-    !matches!(path, "" | "." | "..") && !path.contains('/')
-}
-
-/// The paths of the volumes that [`persistent`] leaves out.
-pub(super) fn skipped(resources: &[Resource]) -> impl Iterator<Item = &str> {
-    resources
-        .iter()
-        .filter_map(persistent_path)
-        .filter(|path| !is_single_name(path))
-}
-
-/// Warns of the volumes that [`persistent`] leaves out. Apache's agent also runs the task without them.
-pub(super) fn warn_of_skipped(framework_id: &str, executor_id: &str, task_id: Option<&str>, resources: &[Resource]) {
-    for path in skipped(resources) {
-        tracing::warn!(
-            framework_id,
-            executor_id,
-            task_id,
-            "skipped the volume {path:?}: not a single name"
-        );
-    }
+/// Why a resource is a persistent volume that cannot be attached.
+pub(super) fn unattachable(resource: &Resource) -> Option<String> {
+    let path = persistent_path(resource).filter(|path| mount_path(path).is_none())?;
+    Some(format!("persistent volume at '{path}': {EXPECTED_PATH}"))
 }
 
 #[cfg(test)]

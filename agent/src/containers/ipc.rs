@@ -11,6 +11,8 @@ use super::namespace;
 pub(crate) const LEASES: &str = "ipc";
 pub(crate) const NAMESPACE: &str = "namespace";
 pub(crate) const SHM: &str = "shm";
+/// The group's own `/tmp` and `/var/tmp`.
+pub(crate) const TEMPORARY: &str = "temporary";
 
 /// Without a size, `/dev/shm` may take half of the memory.
 pub(crate) fn join(directory: PathBuf, shm_bytes: Option<u64>) -> Result<Lease, String> {
@@ -27,6 +29,8 @@ pub(crate) fn join(directory: PathBuf, shm_bytes: Option<u64>) -> Result<Lease, 
 }
 
 pub(super) fn remove(lease: &Lease) -> Result<(), String> {
+    let temporary = lease.path(TEMPORARY);
+    crate::beneath::remove(&temporary).map_err(super::cannot("remove", &temporary))?;
     namespace::unmount(&lease.path(NAMESPACE))?;
     namespace::unmount(&lease.path(SHM))
 }

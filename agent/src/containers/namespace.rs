@@ -13,7 +13,7 @@ use super::cannot;
 pub(super) const NONE: Option<&str> = None;
 
 /// Runs `work` on a thread that has unshared `flags`.
-pub(super) fn unshared<T: Send>(
+pub(crate) fn unshared<T: Send>(
     flags: CloneFlags,
     work: impl FnOnce() -> Result<T, String> + Send,
 ) -> Result<T, String> {
@@ -48,7 +48,7 @@ pub(super) fn mount_tmpfs(path: &Path, options: &str) -> Result<(), String> {
 }
 
 /// Unmounts `path` and everything below it, if it is mounted.
-pub(super) fn unmount(path: &Path) -> Result<(), String> {
+pub(crate) fn unmount(path: &Path) -> Result<(), String> {
     match umount2(path, MntFlags::MNT_DETACH) {
         Ok(()) | Err(Errno::EINVAL | Errno::ENOENT) => Ok(()),
         // Then it could not be mounted either.

@@ -10,6 +10,7 @@ use std::path::{Path, PathBuf};
 
 use nix::errno::Errno;
 use nix::fcntl::{AT_FDCWD, RenameFlags, renameat2};
+use rustix::fs::{XattrFlags, getxattr, setxattr};
 
 use super::containerd::messages;
 use super::images::ImageConfig;
@@ -17,9 +18,13 @@ use super::oci::Mount;
 use super::{cannot, namespace, snapshot};
 use crate::beneath::{self, Leaf, Links, path_of};
 use crate::spec::container::ContainerSpec;
-use crate::spec::{ProcessSpec, Volume, VolumeSource};
+use crate::spec::{ProcessSpec, Tenant, Volume, VolumeSource};
 use crate::storage;
 use crate::user::Identity;
+
+/// The extended attribute with the principal of a named volume, and the kernel's limit for its value.
+const OWNER: &str = "trusted.mesoraft.principal";
+const OWNER_BYTES_MAX: usize = 64 << 10;
 
 pub(super) struct Volumes<'a> {
     pub(super) spec: &'a ProcessSpec,
@@ -100,8 +105,11 @@ impl Volumes<'_> {
     fn source(&self, volume: &Volume, secret: &[u8], stage: PathBuf) -> Result<(PathBuf, bool), String> {
         match &volume.source {
             VolumeSource::Host { path } => {
-                if path.parent() == Some(&self.container.named_volumes) && path.symlink_metadata().is_err() {
-                    self.create_named(path, &volume.container_path)?;
+                if path.parent() == Some(&self.container.named_volumes) {
+                    if path.symlink_metadata().is_err() {
+                        self.create_named(path, &volume.container_path)?;
+                    }
+                    self.claim(path)?;
                 }
                 Ok((self.host_path(path)?, false))
             }
@@ -126,6 +134,30 @@ impl Volumes<'_> {
                 Ok((stage, self.is_read_only(root)))
             }
         }
+    }
+
+    /// A named volume belongs to the first principal that uses it. Root in a container cannot change a trusted attribute.
+    fn claim(&self, volume: &Path) -> Result<(), String> {
+        let Tenant {
+            principal,
+            is_isolated: true,
+            ..
+        } = &self.spec.setup.tenant
+        else {
+            return Ok(());
+        };
+        match setxattr(volume, OWNER, principal.as_bytes(), XattrFlags::CREATE) {
+            Err(rustix::io::Errno::EXIST) => {}
+            claimed => return claimed.map_err(cannot("record the owner of", volume)),
+        }
+        let mut owner = vec![0; OWNER_BYTES_MAX];
+        let length = getxattr(volume, OWNER, &mut owner[..]).map_err(cannot("read the owner of", volume))?;
+        (owner[..length] == *principal.as_bytes()).then_some(()).ok_or_else(|| {
+            format!(
+                "it belongs to another principal; choose another name, or release it with `setfattr -x {OWNER} {}`",
+                volume.display()
+            )
+        })
     }
 
     fn anonymous(&self, mount_point: &Path, index: usize) -> Result<PathBuf, String> {

@@ -15,7 +15,6 @@ use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep};
 
 use super::{Host, Removed};
-use crate::beneath;
 use crate::book::{StartProcess, VolumeLinks};
 use crate::cgroup::{self, Cgroup, Groups};
 use crate::config::AgentConfig;
@@ -31,7 +30,8 @@ use crate::spec::{Cache, CgroupSpec, ProcessStatus, StatusError, is_supervised};
 use crate::store::layout::{SANDBOX_LEVELS, file_name};
 use crate::store::record::Fingerprint;
 use crate::store::{Files, Layout, LocalFiles, StoreError, create_directories, remove_with_empty_parents};
-use crate::supervisor::shelter;
+use crate::supervisor::{mounts, shelter};
+use crate::{beneath, persistent};
 
 /// How long another agent may keep the work directory before the start fails, and how often it is tried.
 const LOCK_PATIENCE: Duration = Duration::from_secs(5);
@@ -168,11 +168,15 @@ impl Host for Linux {
     }
 
     fn link_volumes(&self, links: &VolumeLinks) -> Result<(), String> {
-        processes::link_volumes(links, &self.config.work_dir).map_err(StoreError::with_source)
+        persistent::update(links, &self.config.work_dir)
     }
 
     fn create_volume(&self, path: &Path) -> Result<(), StoreError> {
         create_directories(path)
+    }
+
+    fn has_volume(&self, path: &Path) -> bool {
+        persistent::require(path).is_ok()
     }
 
     fn remove_volume(&self, path: &Path, aside: PathBuf) -> io::Result<()> {
@@ -294,6 +298,9 @@ fn cgroups(config: &AgentConfig, port: u16) -> Groups {
         limits,
         unlimited_memory: defect.filter(|_| config.cgroups_v1),
         containers: None,
+        no_namespaces: (nix::unistd::geteuid().is_root())
+            .then(|| mounts::probe(&config.work_dir).err())
+            .flatten(),
         supervisors: shelter::prepare(),
     };
     if groups.limits.is_none() && config.containers.containerd.is_some() {

@@ -74,6 +74,10 @@ pub(crate) trait Host: Debug + Send + Sync {
 
     fn create_volume(&self, path: &Path) -> Result<(), StoreError>;
 
+    fn has_volume(&self, _path: &Path) -> bool {
+        true
+    }
+
     /// The volume has durably left its place when this returns.
     fn remove_volume(&self, path: &Path, aside: PathBuf) -> io::Result<()>;
 

@@ -115,7 +115,7 @@ impl Port {
             return None;
         }
         let mut runs = self.ownerships().await;
-        runs.retain(|run| rights.allows(action, Some(&run.user)));
+        runs.retain(|run| rights.allows_of(action, &run.user, run.principal.as_deref()));
         Some(runs)
     }
 

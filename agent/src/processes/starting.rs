@@ -20,9 +20,10 @@ use super::{Change, make_pipe};
 use crate::beneath::{self, Links};
 use crate::book::StartProcess;
 use crate::containers::lease::Lease;
-use crate::spec::{RELEASE, names};
+use crate::persistent;
+use crate::spec::{Privacy, RELEASE, names};
 use crate::store::layout::split_sandbox;
-use crate::store::{StoreError, atomic, create_directories, create_volatile};
+use crate::store::{StoreError, atomic, create_volatile};
 use crate::supervisor::UNASSIGNED;
 
 /// After a start, until the next supervisor is loaded: it would take the processor from the task that has just come.
@@ -144,20 +145,18 @@ impl Held {
         // Members of the group that run as the agent's own user can write there.
         beneath::resolve(run, member, Links::Never).map_err(|error| format!("cannot create the sandbox: {error}"))?;
         create_volatile(&spec.sandbox).map_err(StoreError::with_source)?;
-        for target in spec
-            .links
-            .iter()
-            .map(|(_, target)| target)
-            .chain(&spec.ownership.executor_volumes)
-        {
-            create_directories(target).map_err(StoreError::with_source)?;
-        }
-        if spec.user.is_some() {
-            let targets = spec.links.iter().map(|(_, target)| target);
-            for path in targets.chain([&spec.sandbox]) {
-                let_others_pass(path, work_dir).map_err(StoreError::with_source)?;
+        let volumes = spec.links.iter().map(|(_, volume)| volume);
+        (volumes.clone().chain(&spec.ownership.executor_volumes)).try_for_each(|it| persistent::require(it))?;
+        let opened = match &spec.setup.privacy {
+            Some(privacy) => {
+                arrange_private_paths(privacy, work_dir).and_then(|()| let_others_pass(&spec.sandbox, run))
             }
-        }
+            None if spec.user.is_some() => volumes
+                .chain([&spec.sandbox])
+                .try_for_each(|it| let_others_pass(it, work_dir)),
+            None => Ok(()),
+        };
+        opened.map_err(StoreError::with_source)?;
         let lost = |error| format!("the supervisor exited before starting the process: {error}");
         self.0.write_all(&[RELEASE]).map_err(lost)?;
         if !secrets.is_empty() {
@@ -168,8 +167,17 @@ impl Held {
     }
 }
 
+/// A process with privacy reaches its directories on paths of its own, which begin at the hidden ones.
+fn arrange_private_paths(privacy: &Privacy, work_dir: &Path) -> Result<(), StoreError> {
+    for path in &privacy.closed {
+        std::fs::set_permissions(path, Permissions::from_mode(0o700)).map_err(StoreError::io("protect", path))?;
+    }
+    let mut present = privacy.hidden.iter().filter(|it| it.exists());
+    present.try_for_each(|it| let_others_pass(it, work_dir))
+}
+
 /// A task of another user has to get to its directory, also where the agent runs with a strict umask.
-pub(super) fn let_others_pass(path: &Path, work_dir: &Path) -> Result<(), StoreError> {
+pub(crate) fn let_others_pass(path: &Path, work_dir: &Path) -> Result<(), StoreError> {
     const PASS: u32 = 0o111;
     let above = path
         .ancestors()

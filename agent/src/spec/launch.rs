@@ -23,6 +23,35 @@ pub(crate) struct Setup {
     pub(crate) searches_working_directory: bool,
     /// Requested settings that have no effect, for the task's `stderr`.
     pub(crate) warnings: Vec<String>,
+    pub(crate) tenant: Tenant,
+    /// It also applies to the fetcher's tools, which run outside a container.
+    pub(crate) privacy: Option<Privacy>,
+}
+
+/// The framework of a process, as far as other frameworks are concerned.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Tenant {
+    /// Empty if it has none.
+    pub(crate) principal: String,
+    /// The masters want it kept apart from other principals.
+    pub(crate) is_isolated: bool,
+    /// It may not run tasks as root.
+    pub(crate) is_restricted: bool,
+}
+
+/// What a process that is not root sees of the directories that tasks share.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Privacy {
+    /// They have the sandboxes and volumes of all frameworks.
+    pub(crate) hidden: Vec<PathBuf>,
+    /// What it sees in those.
+    pub(crate) own: Vec<PathBuf>,
+    /// Where its `/tmp` and `/var/tmp` are stored. Without it, they are the host's.
+    pub(crate) temporary: Option<PathBuf>,
+    /// It is an executor, whose later tasks may bring further volumes.
+    pub(crate) gets_more: bool,
+    /// Only root may enter these on the host, because root in a container can leave a setuid file below them.
+    pub(crate) closed: Vec<PathBuf>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -78,6 +107,10 @@ pub(crate) struct Rotation {
 
 impl Setup {
     pub(crate) fn needs_mount_namespace(&self) -> bool {
-        self.hostname.is_some() || self.has_private_ipc || self.group_ipc.is_some() || self.has_private_pids
+        self.hostname.is_some()
+            || self.has_private_ipc
+            || self.group_ipc.is_some()
+            || self.has_private_pids
+            || self.privacy.is_some()
     }
 }

@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 use serde::{Deserialize, Serialize};
 
 use self::container::{Attached, ContainerSpec, NetworkSpec};
-pub(crate) use self::launch::{Cache, Capabilities, FetcherSpec, Ownership, Rlimit, Rotation, Setup};
+pub(crate) use self::launch::{Cache, Capabilities, FetcherSpec, Ownership, Privacy, Rlimit, Rotation, Setup, Tenant};
 
 /// Version of [`ProcessSpec`] and [`ProcessStatus`]; a file of another version is refused.
 pub(crate) const FILE_VERSION: u32 = 1;
@@ -32,7 +32,7 @@ pub(crate) mod names {
     pub(crate) const KILL: &str = "kill";
     /// Locked by the supervisor as long as it lives.
     pub(crate) const LOCK: &str = "lock";
-    /// What a process changes of the files of its image, and its anonymous volumes.
+    /// What a process changes of the files of its image, its anonymous volumes, and its own `/tmp`.
     pub(crate) const LAYER: &str = "layer";
     /// An empty directory in which the process's volumes are put together.
     pub(crate) const MOUNTS: &str = "mounts";
@@ -309,7 +309,8 @@ pub(crate) struct ProcessSpec {
     /// What the launcher applies before it starts the program.
     #[serde(default)]
     pub(crate) setup: Setup,
-    /// Symbolic links to make in the sandbox: (name relative to it, absolute target).
+    /// Its persistent volumes: the path that it expects, and the directory. A relative path is a link in the sandbox, and an
+    /// absolute one is also among `volumes`.
     pub(crate) links: Vec<(String, PathBuf)>,
     #[serde(default)]
     pub(crate) ownership: Ownership,

@@ -1,5 +1,6 @@
 //! Where everything lies below `work_dir`. Ids chosen by frameworks become safe file names here and nowhere else.
 
+use std::collections::BTreeSet;
 use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
 
@@ -149,6 +150,12 @@ impl Layout {
     /// The `frameworks` with all sandboxes of an agent; see [`SANDBOX_LEVELS`] for what is below.
     pub(crate) fn sandboxes(&self, agent: &str) -> PathBuf {
         self.work_dir.join("slaves").join(file_name(agent)).join("frameworks")
+    }
+
+    /// The directories with all sandboxes and volumes, given the roots of further disks.
+    pub(crate) fn of_all_frameworks<'a>(&self, disks: impl Iterator<Item = &'a str>) -> Vec<PathBuf> {
+        let volumes = disks.chain([""]).map(|disk| self.work_dir.join(disk).join("volumes"));
+        Vec::from_iter(BTreeSet::from_iter(volumes.chain([self.work_dir.join("slaves")])))
     }
 
     /// Unpacked images, shared by all containers.

@@ -33,6 +33,9 @@ pub(crate) struct AgentRecord {
     /// Directories of volumes that were destroyed and may still be there.
     #[prost(string, repeated, tag = "6")]
     pub(crate) destroyed_volumes: Vec<String>,
+    /// Directories of new volumes that may not exist yet.
+    #[prost(string, repeated, tag = "7")]
+    pub(crate) uncreated_volumes: Vec<String>,
 }
 
 /// The machine to which the agent's id belongs.
@@ -160,6 +163,9 @@ pub(crate) struct ExecutorRecord {
     /// It need not send its token.
     #[prost(bool, tag = "13")]
     pub(crate) is_exempt: bool,
+    /// The masters asked for isolation when it was launched.
+    #[prost(bool, tag = "14")]
+    pub(crate) is_isolated: bool,
 }
 
 /// One task.

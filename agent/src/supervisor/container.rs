@@ -68,9 +68,9 @@ impl Supervisor<'_> {
 
     /// `None` if the task is killed first. The exit of this process then cancels the pull.
     fn pull(&self) -> Result<Option<Image>, String> {
-        let (container, sandbox, events) = (self.container.clone(), self.spec.sandbox.clone(), self.events.clone());
+        let (container, spec, events) = (self.container.clone(), self.spec.clone(), self.events.clone());
         let pull = std::thread::spawn(move || {
-            let image = images::provide(&container, &sandbox);
+            let image = images::provide(&container, &spec);
             // After a kill there is no receiver.
             events.send(Event::Ended).ok();
             image

@@ -62,7 +62,7 @@ fn fetch(item: &Fetch, spec: &ProcessSpec, tools: &Tools<'_>) -> Result<(), Stri
     // The prefix keeps tools from taking the name for an option or a remote file.
     let target = format!("./{name}");
     if let Some((parent, _)) = name.rsplit_once('/') {
-        tools.run(&["mkdir", "-p", "--", parent], Stdio::null())?;
+        tools.run(&["mkdir", "-p", "--", parent], None)?;
     }
     let cached = match item.cache {
         true => from_cache(&source, &item.uri, spec, tools)?,
@@ -73,12 +73,12 @@ fn fetch(item: &Fetch, spec: &ProcessSpec, tools: &Tools<'_>) -> Result<(), Stri
     match cached {
         Some(file) => {
             is_executable |= file.metadata().is_ok_and(|it| it.permissions().mode() & 0o100 != 0);
-            tools.run(&["sh", "-c", "exec cat > \"$0\"", &target], file.into())?;
+            tools.run(&["sh", "-c", "exec cat > \"$0\"", &target], Some(&file))?;
         }
         None => tools.download(source.command(Some(&target), &spec.fetcher), Stdio::null())?,
     }
     if is_executable {
-        tools.run(&["chmod", "755", &target], Stdio::null())?;
+        tools.run(&["chmod", "755", &target], None)?;
     }
     if item.executable || !item.extract {
         return Ok(());
@@ -95,12 +95,12 @@ fn fetch(item: &Fetch, spec: &ProcessSpec, tools: &Tools<'_>) -> Result<(), Stri
             // `output_file` is the name of the decompressed file.
             return tools.run(
                 &["sh", "-c", "exec < \"$0\" && rm \"$0\" && gzip -dc > \"$0\"", &target],
-                Stdio::null(),
+                None,
             );
         }
         if extract(&target, name, tools)? {
             if is_cached {
-                tools.run(&["rm", "-f", &target], Stdio::null())?;
+                tools.run(&["rm", "-f", &target], None)?;
             }
             break;
         }
@@ -120,26 +120,30 @@ fn from_cache(source: &Source, uri: &str, spec: &ProcessSpec, tools: &Tools<'_>)
         }
         Ok(())
     };
-    let user = spec.user.as_deref().unwrap_or_default();
-    spec.fetcher.cache.get(user, uri, download, || tools.check_cancelled())
+    // A hit needs no credential, and a task can read a local file that others cannot see.
+    let owner = format!(
+        "{}\0{}",
+        spec.setup.tenant.principal,
+        spec.user.as_deref().unwrap_or_default()
+    );
+    spec.fetcher
+        .cache
+        .get(&owner, uri, download, || tools.check_cancelled())
 }
 
 /// Extracts `archive` into the sandbox if `name` is that of an archive; returns whether it is.
 fn extract(archive: &str, name: &str, tools: &Tools<'_>) -> Result<bool, String> {
     // Without `-o`, root would restore the archive's owners.
-    let tar = || tools.run(&["tar", "-xof", archive], Stdio::null());
+    let tar = || tools.run(&["tar", "-xof", archive], None);
     // Exit status 1 is a warning.
-    let unzip = || tools.run(&["sh", "-c", "unzip -oq \"$0\" || [ $? = 1 ]", archive], Stdio::null());
+    let unzip = || tools.run(&["sh", "-c", "unzip -oq \"$0\" || [ $? = 1 ]", archive], None);
     // In Mesos the content determines the format, whatever the suffix says.
     if TAR_SUFFIXES.iter().any(|suffix| name.ends_with(suffix)) {
         tar().or_else(|error| unzip().map_err(|_| error))?;
     } else if name.ends_with(".zip") {
         unzip().or_else(|error| tar().map_err(|_| error))?;
     } else if let Some(plain) = name.strip_suffix(".gz") {
-        tools.run(
-            &["sh", "-c", "gzip -dc < \"$0\" > \"$1\"", archive, plain],
-            Stdio::null(),
-        )?;
+        tools.run(&["sh", "-c", "gzip -dc < \"$0\" > \"$1\"", archive, plain], None)?;
     } else {
         return Ok(false);
     }

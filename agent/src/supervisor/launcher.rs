@@ -2,7 +2,8 @@
 //!
 //! Mount namespaces, user namespaces and terminals belong to whole processes, so a supervisor cannot enter them. It starts
 //! its own binary once more ([`LAUNCH`]), which enters them and then becomes the program: same process id, nothing in
-//! between. Programs that need none of this are started directly.
+//! between. Loading that binary takes longer than all the rest, so programs that need none of this are started directly. So are
+//! those that only must not see other tasks, by a thread that root has moved into their namespaces.
 
 use std::fs::{File, OpenOptions};
 use std::io::{BufRead, BufReader, Read, Write};
@@ -23,6 +24,7 @@ use serde::{Deserialize, Serialize};
 
 use super::init::Init;
 use super::mounts::{self, Plan};
+use crate::containers::namespace;
 use crate::spec::{ProcessSpec, SUBCOMMAND, VolumeSource};
 use crate::user::{self, Identity};
 
@@ -63,6 +65,8 @@ pub(super) enum Input {
     Shared,
     /// The same, and it is a terminal, which the program controls.
     Terminal,
+    /// The file that the supervisor has open under this number.
+    File(i32),
 }
 
 /// What a launcher is told; the content of secrets follows it.
@@ -83,21 +87,50 @@ pub(super) fn start(
     secrets: &[Vec<u8>],
     outputs: Outputs,
 ) -> Result<Child, String> {
-    let is_direct = surroundings.join.is_none() && !spec.has_own_files() && surroundings.input != Input::Terminal;
+    let (child, init) = start_with_init(spec, surroundings, secrets, outputs)?;
+    init.into_iter().for_each(Init::detach);
+    Ok(child)
+}
+
+/// The same for a caller that ends the program's PID namespace itself, after the program has exited.
+pub(super) fn start_with_init(
+    spec: &ProcessSpec,
+    surroundings: &Surroundings,
+    secrets: &[Vec<u8>],
+    outputs: Outputs,
+) -> Result<(Child, Option<Init>), String> {
     let identity = identity_of(spec)?;
+    let is_plain = !spec.has_own_files() && !spec.setup.no_new_privileges;
+    let is_direct =
+        surroundings.join.is_none() && surroundings.input != Input::Terminal && (is_plain || has_privacy(spec));
     // `Command` cannot set supplementary groups.
     if is_direct && !spec.setup.needs_launcher() && groups_of(spec, identity.as_ref())?.len() <= 1 {
-        let mut command = program(spec)?;
-        if let Some(identity) = identity {
-            command.uid(identity.uid).gid(identity.gid);
-        }
         let input = match surroundings.input {
             Input::Null => Stdio::null(),
+            Input::File(number) => open_input("self", number, false)?.into(),
             _ => Stdio::inherit(),
         };
-        command.stdin(input).stdout(outputs.stdout).stderr(outputs.stderr);
-        let started = as_inherited(|| command.process_group(0).spawn());
-        return started.map_err(|error| failed_to_start(&command, &error));
+        let spawn = || {
+            let mut command = program(spec)?;
+            if let Some(identity) = identity {
+                command.uid(identity.uid).gid(identity.gid);
+            }
+            command.stdin(input).stdout(outputs.stdout).stderr(outputs.stderr);
+            let started = as_inherited(|| command.process_group(0).spawn());
+            started.map_err(|error| failed_to_start(&command, &error))
+        };
+        if is_plain {
+            return Ok((spawn()?, None));
+        }
+        let mut flags = CloneFlags::CLONE_FS;
+        flags.set(CloneFlags::CLONE_NEWPID, spec.setup.has_private_pids);
+        return namespace::unshared(flags, || {
+            spec.setup.enter_namespaces(None)?;
+            let needs_init = spec.setup.has_private_pids;
+            let init = enter_own_files(spec, surroundings, secrets.to_vec(), identity.as_ref(), needs_init)?;
+            spec.setup.forbid_new_privileges()?;
+            Ok((spawn()?, init))
+        });
     }
     let failed = |error: std::io::Error| format!("cannot start a launcher: {error}");
     let (own, theirs) = UnixStream::pair().map_err(failed)?;
@@ -122,12 +155,7 @@ pub(super) fn start(
         mask: MASK.get().map(Mode::bits),
     };
     match converse(own, &order, secrets) {
-        Ok(()) => {
-            if let Some(init) = init {
-                init.detach();
-            }
-            Ok(child)
-        }
+        Ok(()) => Ok((child, init)),
         Err(reason) => {
             // It ends by itself after an error; whatever else is wrong with it must not go on.
             child.kill().and_then(|()| child.wait()).map_err(failed)?;
@@ -157,7 +185,7 @@ fn as_inherited<T>(start: impl FnOnce() -> T) -> T {
     started
 }
 
-/// Starts a launcher. With the files of an image it sees no processes but those of its container, where root may arrange that.
+/// Starts a launcher, in a PID namespace of its own or in that of its task, where root may arrange that.
 fn spawn(
     launcher: &mut Command,
     spec: &ProcessSpec,
@@ -177,7 +205,10 @@ fn spawn(
         }
         None => unshare(CloneFlags::CLONE_NEWPID)
             .map_err(|error| format!("this agent may not create a PID namespace: {error}"))
-            .and_then(|()| Init::start(&surroundings.scratch).map(Some)),
+            .and_then(|()| match has_privacy(spec) {
+                true => Init::start_shell(None).map(Some),
+                false => Init::start(&surroundings.scratch).map(Some),
+            }),
     };
     // Who has chosen where its processes are born cannot start threads any more: a thread that does nothing else.
     std::thread::scope(|scope| {
@@ -254,21 +285,13 @@ fn prepare(supervisor: &UnixStream) -> Result<Command, String> {
     match surroundings.join {
         Some(pid) => mounts::join(pid)?,
         None if !spec.has_own_files() => {}
-        None => {
-            let (files, contents): (Vec<_>, Vec<_>) = spec.setup.hostname_files()?.into_iter().unzip();
-            mounts::enter_own(Plan {
-                scratch: &surroundings.scratch,
-                sandbox: &spec.sandbox,
-                root: spec.root.as_ref(),
-                volumes: files
-                    .iter()
-                    .zip(contents)
-                    .chain(spec.volumes.iter().zip(secrets))
-                    .collect(),
-                owner: identity.as_ref(),
-            })?;
-            spec.setup.mount_proc_and_shm()?;
-        }
+        None => drop(enter_own_files(
+            &spec,
+            &surroundings,
+            secrets,
+            identity.as_ref(),
+            false,
+        )?),
     }
     spec.setup.drop_privileges(identity.as_ref(), &groups)?;
     let mut command = program(&spec)?;
@@ -276,12 +299,41 @@ fn prepare(supervisor: &UnixStream) -> Result<Command, String> {
     Ok(command)
 }
 
+/// Whether it sees the host's files, without those of other tasks. It is then not root, and the agent is.
+fn has_privacy(spec: &ProcessSpec) -> bool {
+    spec.setup.privacy.is_some() && spec.root.is_none()
+}
+
+fn enter_own_files(
+    spec: &ProcessSpec,
+    surroundings: &Surroundings,
+    secrets: Vec<Vec<u8>>,
+    owner: Option<&Identity>,
+    needs_init: bool,
+) -> Result<Option<Init>, String> {
+    let (files, contents): (Vec<_>, Vec<_>) = spec.setup.hostname_files()?.into_iter().unzip();
+    mounts::enter_own(Plan {
+        scratch: &surroundings.scratch,
+        sandbox: &spec.sandbox,
+        root: spec.root.as_ref(),
+        setup: &spec.setup,
+        volumes: files
+            .iter()
+            .zip(contents)
+            .chain(spec.volumes.iter().zip(secrets))
+            .collect(),
+        needs_init,
+        owner,
+    })
+}
+
 /// Opens the supervisor's standard input once more: that of this process is the socket.
 fn input_of_parent(input: Input, identity: Option<&Identity>) -> Result<Stdio, String> {
-    let is_terminal = match input {
+    let (number, is_terminal) = match input {
         Input::Null => return Ok(Stdio::null()),
-        Input::Shared => false,
-        Input::Terminal => true,
+        Input::Shared => (0, false),
+        Input::Terminal => (0, true),
+        Input::File(number) => (number, false),
     };
     if is_terminal {
         // The terminal that a leader without one opens first is its own from then on.
@@ -293,15 +345,21 @@ fn input_of_parent(input: Input, identity: Option<&Identity>) -> Result<Stdio, S
         .rsplit(')')
         .next()
         .and_then(|fields| fields.split_whitespace().nth(1));
-    let path = format!("/proc/{}/fd/0", parent.unwrap_or_default());
-    let opened = OpenOptions::new().read(true).write(is_terminal).open(&path);
-    let opened = opened.map_err(|error| format!("cannot open the input: {error}"))?;
+    let opened = open_input(parent.unwrap_or_default(), number, is_terminal)?;
     if let Some(identity) = identity.filter(|_| is_terminal) {
         // Programs open it again by its name.
         std::os::unix::fs::fchown(&opened, Some(identity.uid), None)
             .map_err(|error| format!("cannot change the owner of the terminal: {error}"))?;
     }
     Ok(opened.into())
+}
+
+fn open_input(process: &str, number: i32, is_terminal: bool) -> Result<File, String> {
+    let opened = OpenOptions::new()
+        .read(true)
+        .write(is_terminal)
+        .open(format!("/proc/{process}/fd/{number}"));
+    opened.map_err(|error| format!("cannot open the input: {error}"))
 }
 
 /// Reads the content of each volume from `input`; it is empty for those that are no secrets.

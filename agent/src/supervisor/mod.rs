@@ -14,7 +14,7 @@ pub(crate) mod images;
 mod init;
 mod launcher;
 mod logs;
-mod mounts;
+pub(crate) mod mounts;
 mod ownership;
 mod reaper;
 mod run;

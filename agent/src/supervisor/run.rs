@@ -30,7 +30,7 @@ use crate::output::copier::{self, Copier};
 use crate::spec::{Exit, Phase, ProcessSpec, ProcessStatus, RELEASE, names};
 use crate::store::atomic;
 use crate::user::Identity;
-use crate::{beneath, storage};
+use crate::{beneath, persistent, storage};
 
 /// Rounds of killing what a task left behind; each round kills what the one before brought to light.
 const SWEEP_ROUNDS: u32 = 1_000;
@@ -262,9 +262,9 @@ fn prepare_sandbox(spec: &ProcessSpec, identity: Option<&Identity>, reporter: &R
         }
         _ => {}
     }
-    for (name, target) in &spec.links {
-        std::os::unix::fs::symlink(target, sandbox.join(name))
-            .map_err(|error| format!("cannot link '{name}' to {}: {error}", target.display()))?;
+    let links = spec.links.iter().filter(|(name, _)| Path::new(name).is_relative());
+    for (name, volume) in links.clone() {
+        persistent::link(sandbox, name, volume, identity)?;
     }
     if spec.fetch.is_empty() {
         return Ok(logs);
@@ -272,6 +272,12 @@ fn prepare_sandbox(spec: &ProcessSpec, identity: Option<&Identity>, reporter: &R
     super::fetch::fetch_all(spec, identity, &reporter.directory)
         .inspect_err(|_| reporter.count(Counter::FetchFailed))?;
     reporter.count(Counter::FetchSucceeded);
+    if let Some((name, _)) = links
+        .clone()
+        .find(|(name, volume)| !persistent::is_linked(sandbox, name, volume))
+    {
+        return Err(format!("a fetched file has replaced the persistent volume at '{name}'"));
+    }
     // An archive may have replaced them.
     Logs::open(spec, identity)
 }
@@ -289,7 +295,7 @@ fn start(
         ..Surroundings::default()
     };
     if spec.has_own_files() {
-        std::fs::create_dir(&surroundings.scratch)
+        std::fs::create_dir_all(&surroundings.scratch)
             .map_err(|error| format!("cannot create {}: {error}", surroundings.scratch.display()))?;
     }
     let Some((rows, columns)) = spec.terminal else {

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
+use authorization::parse_grant;
 use client::{Encoding, Operator};
 use enrollment::{Call, Cause, Change, FrameworkUpdate, Identity, Overview, Role, Trust};
 use replicated_log::Admin;
@@ -84,6 +85,13 @@ struct Changes {
     /// Let it subscribe as this framework, which has another principal, and take over its tasks
     #[arg(long = "adopt", value_name = "FRAMEWORK_ID")]
     adopt: Option<String>,
+    /// Allow what would otherwise need the user root, such as path:/srv/data:ro or privileged. The status of a rejected task
+    /// names what it lacks
+    #[arg(long = "grant", value_name = "GRANTS", value_delimiter = ',', value_parser = parse_grant)]
+    grant: Vec<String>,
+    /// Take grants away. Running tasks keep what they have
+    #[arg(long = "withdraw", value_name = "GRANTS", value_delimiter = ',', value_parser = parse_grant)]
+    withdraw: Vec<String>,
 }
 
 /// An entry of [`Call::Identities`].
@@ -93,6 +101,8 @@ struct Listed {
     identity: Identity,
     #[serde(skip_serializing_if = "Option::is_none")]
     executor_tokens: Option<bool>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    grants: Vec<String>,
 }
 
 #[derive(Debug, clap::Args)]
@@ -150,6 +160,7 @@ fn list(mut identities: Vec<Listed>, output: Form) -> Result<()> {
             _ => String::new(),
         };
         permissions.extend(listed.executor_tokens.map(|value| format!(" executor_tokens={value}")));
+        permissions.extend((!listed.grants.is_empty()).then(|| format!(" grants={}", listed.grants.join(","))));
         let state = match it.ended {
             None => format!("joined {}", from_now(it.enrolled_at)),
             Some((at, Cause::Gone)) => format!("gone {}", from_now(at)),
@@ -180,10 +191,22 @@ impl Update {
         update.principal.clone_from(&self.name);
         (update.roles, update.users) = (changes.roles.map(sorted), changes.users.map(sorted));
         (update.executor_tokens, update.adopt) = (changes.executor_tokens, changes.adopt);
-        masters.enrollment::<()>(&Call::Update(update)).await??;
+        (update.grant, update.withdraw) = (changes.grant, changes.withdraw);
+        update_framework(masters, update).await?;
         say(&format!("updated {}", self.name));
         Ok(())
     }
+}
+
+/// Errors: also a leader of release 0.7.0, which ignores grants without saying so.
+pub(super) async fn update_framework(masters: &Operator, update: FrameworkUpdate) -> Result<()> {
+    let has_grants = !(update.grant.is_empty() && update.withdraw.is_empty());
+    let is_confirmed: Option<bool> = masters.enrollment(&Call::Update(update)).await??;
+    ensure!(
+        is_confirmed.is_some() || !has_grants,
+        "the grants have not changed: upgrade all masters first"
+    );
+    Ok(())
 }
 
 impl Revoke {

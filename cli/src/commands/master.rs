@@ -391,9 +391,12 @@ impl Args {
         }
         config.is_learner = self.learner;
         config.backups = self.backups.settings();
-        config.relay = self
-            .relay
-            .settings(&self.detection, relay::own_addresses(self.ip, self.advertise_ip), store)?;
+        config.relay = self.relay.settings(
+            &self.detection,
+            relay::own_addresses(self.ip, self.advertise_ip),
+            store,
+            self.encryption.identity(),
+        )?;
         policy::apply(&mut config, self.host.clone(), self.offers, &self.history);
         config.spare = self.raft.spare;
         config.replace_voter_after = self.raft.replace_voter_after.0;

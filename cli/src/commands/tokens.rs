@@ -85,6 +85,9 @@ struct Create {
     /// Whether a framework's executors have to send their tokens, which v0 executors cannot [default: true]
     #[arg(long = "executor_tokens", value_name = "BOOL")]
     executor_tokens: Option<bool>,
+    /// What a framework may ask for although it may not run as root, as for `identities update`
+    #[arg(long = "grant", value_name = "GRANTS", value_delimiter = ',', value_parser = authorization::parse_grant)]
+    grant: Vec<String>,
     /// Use the token at once, and write the identity into this directory
     #[arg(long = "dir", value_name = "DIR", requires = "name")]
     dir: Option<PathBuf>,
@@ -113,8 +116,11 @@ impl Create {
     async fn run(self, masters: &Operator) -> Result<()> {
         ensure!(
             self.role == Kind::Framework
-                || (self.roles.is_none() && self.users.is_none() && self.executor_tokens.is_none()),
-            "--roles, --users and --executor_tokens are for frameworks"
+                || (self.roles.is_none()
+                    && self.users.is_none()
+                    && self.executor_tokens.is_none()
+                    && self.grant.is_empty()),
+            "--roles, --users, --grant and --executor_tokens are for frameworks"
         );
         let mut token = with_defaults(match self.role {
             Kind::Agent => Role::Agent,
@@ -131,9 +137,10 @@ impl Create {
             .map_or(Ok(token.lifetime), |ttl| ttl.0.as_micros().try_into())?;
         let mut update = FrameworkUpdate::default();
         (update.principal, update.executor_tokens) = (token.principal.clone(), self.executor_tokens);
+        update.grant = self.grant;
         let token = create(masters, token).await?;
-        if update.executor_tokens.is_some() {
-            masters.enrollment::<()>(&Call::Update(update)).await??;
+        if update.executor_tokens.is_some() || !update.grant.is_empty() {
+            super::identities::update_framework(masters, update).await?;
         }
         match self.dir {
             Some(dir) => {

@@ -116,15 +116,10 @@ fn signer(authority: &Authority, secrets: &Secrets, port: Port) -> Result<Signer
     )?)
 }
 
-/// The organizational unit in the certificates of a role.
-fn unit_of(role: &Role) -> String {
-    format!("mesoraft {}", role.name())
-}
-
 /// Whether a peer's expiring certificate is a Kubernetes manager's. A manager renews and reloads it by itself, also after its
 /// expiry. But it shows the new one only to the master that it connects to next, and may keep a connection for months.
 pub(crate) fn is_of_manager(peer: &PeerCertificate) -> bool {
-    peer.units.contains(&unit_of(&Role::Manager))
+    peer.units.contains(&Role::Manager.unit())
 }
 
 /// The message about a peer's expiring certificate, with the remedy if nothing renews or reloads it.
@@ -133,12 +128,12 @@ pub(crate) fn with_remedy(peer: &PeerCertificate) -> String {
         roles: Vec::new(),
         users: Vec::new(),
     };
-    match peer.units.contains(&unit_of(&framework)) {
+    match peer.units.contains(&framework.unit()) {
         true => format!(
             "{}; run `mesoraft identities renew --tls_dir=DIR` on its host, then restart its program, which may not reload it",
             peer.message
         ),
-        false if peer.units.contains(&unit_of(&Role::Agent)) => format!(
+        false if peer.units.contains(&Role::Agent.unit()) => format!(
             "{}; if it is an Apache Mesos agent, run `mesoraft identities renew --tls_dir=DIR` on its host, then restart it",
             peer.message
         ),
@@ -160,7 +155,7 @@ pub(crate) fn issue(
         has_raft_access: identity.role.has_raft_access(),
     };
     let chain = |port| -> Result<String> {
-        let units = [&*unit_of(&identity.role), &identity.id];
+        let units = [&*identity.role.unit(), &identity.id];
         let own = signer(authority, secrets, port)?.issue(
             of_port(requests, port),
             &holder,
@@ -214,7 +209,7 @@ impl Issuer {
     fn enforce(&self, mut units: BTreeSet<String>) {
         self.ports.iter().for_each(|port| port.reject(units.clone()));
         // A client of the store can take over the frameworks that use it.
-        units.extend([Role::Agent, Role::Monitor, Role::Viewer].iter().map(unit_of));
+        units.extend([Role::Agent, Role::Monitor, Role::Viewer].iter().map(Role::unit));
         self.store.iter().for_each(|port| port.reject(units.clone()));
     }
 }
@@ -258,7 +253,7 @@ impl enrollment::Issuer for Issuer {
 
     fn outdated_peers(&self, root: &str, apache_agents: &BTreeSet<String>) -> Result<Vec<String>, String> {
         // These reload their certificates, and reconnect when the former authority is removed.
-        let ignored = [Role::Master, Role::Agent, Role::Manager].map(|it| unit_of(&it));
+        let ignored = [Role::Master, Role::Agent, Role::Manager].map(|it| it.unit());
         let ports = self.ports.iter().chain(&self.store);
         let mut peers = Vec::new();
         for port in ports.filter(|it| it.settings().purpose == tls::Purpose::Api) {

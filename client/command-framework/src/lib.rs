@@ -144,7 +144,7 @@ fn user_name() -> String {
 impl Framework {
     /// Starts to subscribe under `name`. Agents with GPUs are offered only with `uses_gpus`.
     pub fn start(masters: MasterList, name: &str, role: &str, uses_gpus: bool) -> Result<Self, SchedulerConfigError> {
-        Self::start_with(masters, name, role, uses_gpus.then_some(Capability::GpuResources))
+        Self::start_with(masters, name, role, None, uses_gpus.then_some(Capability::GpuResources))
     }
 
     /// Like [`Framework::start`], with the capabilities that `task` needs. Only a task that names its region or zone
@@ -163,17 +163,18 @@ impl Framework {
             (task.resources.scalar("gpus") > 0).then_some(Capability::GpuResources),
             is_placed.then_some(Capability::RegionAware),
         ];
-        Self::start_with(masters, name, role, needed.into_iter().flatten())
+        Self::start_with(masters, name, role, task.user.clone(), needed.into_iter().flatten())
     }
 
     fn start_with(
         masters: MasterList,
         name: &str,
         role: &str,
+        user: Option<String>,
         capabilities: impl IntoIterator<Item = Capability>,
     ) -> Result<Self, SchedulerConfigError> {
         let mut info = durable_framework(name, role, FAILOVER_TIMEOUT_SECONDS);
-        info.user = user_name();
+        info.user = user.unwrap_or_else(user_name);
         info.capabilities.extend(capabilities.into_iter().map(capability));
         let seams = masters.seams();
         let (scheduler, notices) = Scheduler::start(SchedulerConfig::new(masters.clone(), info), seams)?;

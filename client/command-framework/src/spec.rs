@@ -19,7 +19,7 @@ pub struct TaskSpec {
     pub id: String,
     /// Shared by the instances of one command; the id by default.
     pub name: Option<String>,
-    /// One shell command, or a program and its arguments.
+    /// One shell command, or a program and its arguments. If it is empty, the image's own program runs.
     pub command: Vec<String>,
     /// Its variables; `PORT0` and so on are added.
     pub environment: BTreeMap<String, String>,
@@ -31,6 +31,8 @@ pub struct TaskSpec {
     pub attributes: Vec<(String, String)>,
     /// The image of its container, as Docker names it; without one it sees the files of its host.
     pub image: Option<String>,
+    /// The user of the framework that [`Framework::start_for`](crate::Framework::start_for) starts; this process's by default.
+    pub user: Option<String>,
 }
 
 /// The part of an offer that one task gets.

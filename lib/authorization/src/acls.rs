@@ -47,6 +47,8 @@ impl Entity {
 pub(crate) struct Rule {
     pub(crate) principals: Entity,
     pub(crate) objects: Entity,
+    /// It applies only to the frameworks of the caller's own principal.
+    pub(crate) is_own: bool,
 }
 
 impl Rule {
@@ -69,19 +71,25 @@ impl Acls {
         rules.filter(move |rule| rule.principals.matches(principal))
     }
 
-    pub(crate) fn allows(&self, principal: Option<&str>, action: Action, object: Option<&str>) -> bool {
+    /// `is_own`: the object belongs to a framework of this principal.
+    pub(crate) fn allows(&self, principal: Option<&str>, action: Action, object: Option<&str>, is_own: bool) -> bool {
         let is_role = action.object_field() == "roles";
         self.rules_for(principal, action)
+            .filter(|rule| is_own || !rule.is_own)
             .find(|rule| rule.objects.matches(object) || (is_role && rule.objects.matches_as_subrole(object)))
             .map_or(self.permissive, Rule::allows)
     }
 
     pub(crate) fn allows_all(&self, principal: Option<&str>, action: Action) -> bool {
         let decides = |rule: &&Rule| match &rule.objects {
+            _ if rule.is_own => !rule.allows(),
             Entity::Any | Entity::None => true,
             // An earlier rule may have allowed these very objects.
             Entity::Values(values) => {
-                !rule.allows() && values.iter().any(|value| !self.allows(principal, action, Some(value)))
+                !rule.allows()
+                    && values
+                        .iter()
+                        .any(|value| !self.allows(principal, action, Some(value), false))
             }
         };
         self.rules_for(principal, action)
@@ -92,10 +100,12 @@ impl Acls {
     /// The rules of a principal that has built-in permissions. Those in `file` that name it come first. Rules for ANY and
     /// `permissive` do not apply, so that they cannot widen a machine's permissions.
     ///
-    /// `allowed` gives the objects of each action, with `None` for all.
+    /// `allowed` gives the objects of each action, with `None` for all. With `is_own`, the tasks and sandboxes among them are
+    /// only those of the principal's own frameworks.
     pub fn with_defaults(
         file: Option<&Acls>,
         principal: &str,
+        is_own: bool,
         allowed: impl Fn(Action) -> Option<Vec<String>>,
     ) -> Acls {
         let rules_of = |action: &Action| {
@@ -104,16 +114,17 @@ impl Acls {
                 .flat_map(|file| file.rules_for(Some(principal), *action));
             let named = matching
                 .filter(|rule| matches!(rule.principals, Entity::Values(_)))
-                .map(|rule| rule.objects.clone());
+                .map(|rule| (rule.objects.clone(), rule.is_own));
             let default = match allowed(*action) {
                 None => Some(Entity::Any),
                 Some(objects) => (!objects.is_empty()).then(|| Entity::Values(objects.into_iter().collect())),
             };
             named
-                .chain(default)
-                .map(|objects| Rule {
+                .chain(default.map(|objects| (objects, is_own && action.has_owner())))
+                .map(|(objects, is_own)| Rule {
                     principals: Entity::Any,
                     objects,
+                    is_own,
                 })
                 .collect()
         };
@@ -147,7 +158,13 @@ impl std::fmt::Display for Acls {
             .filter(|(_, rules)| !rules.is_empty())
         {
             let field = action.object_field();
-            let rule = |rule: &Rule| json!({"principals": rule.principals.to_json(), field: rule.objects.to_json()});
+            let rule = |rule: &Rule| {
+                let mut text = json!({"principals": rule.principals.to_json(), field: rule.objects.to_json()});
+                if rule.is_own {
+                    text["own"] = true.into();
+                }
+                text
+            };
             entries.insert(action.entry().to_owned(), rules.iter().map(rule).collect());
         }
         let mut all = Value::Object(entries);

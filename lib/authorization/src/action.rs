@@ -95,3 +95,11 @@ actions! {
     MarkResourceProvidersGone: "mark_resource_providers_gone", "resource_providers", "MarkResourceProvidersGone";
     PruneImages: "prune_images", "images", "PruneImages";
 }
+
+impl Action {
+    /// Whether its rules may be limited to the caller's own frameworks.
+    pub(crate) fn has_owner(self) -> bool {
+        use Action::{AccessSandboxes, ViewExecutors, ViewFrameworks, ViewTasks};
+        matches!(self, ViewFrameworks | ViewTasks | ViewExecutors | AccessSandboxes)
+    }
+}

@@ -7,6 +7,7 @@
 //! | `parse.rs` | the JSON format |
 //! | `principals.rs` | warnings about misspelt principals |
 //! | `rights.rs` | the rules as they apply to one caller; start here |
+//! | `privileges.rs` | what a launch needs a grant for |
 //! | `objects.rs` | which users and roles a task, an operation or an agent is judged by |
 //!
 //! Must never do I/O. Who the caller is has been settled before, with the `credentials` crate.
@@ -19,6 +20,7 @@ mod action;
 mod objects;
 mod parse;
 mod principals;
+mod privileges;
 mod rights;
 #[cfg(test)]
 mod tests;
@@ -28,4 +30,5 @@ pub use action::Action;
 pub use objects::{Demand, executor_user, launch_users, operation_demands, process_user};
 pub use parse::{ACLS_BYTES_MAX, ParseError};
 pub use principals::PrincipalCheck;
+pub use privileges::{Launched, SANDBOXES, VOLUMES, covers_privilege, parse_grant, privileges_of};
 pub use rights::Rights;

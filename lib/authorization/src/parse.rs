@@ -99,6 +99,9 @@ fn rule(action: Action, value: Value, place: &str) -> Result<Rule, ParseError> {
     let mut fields = object(value, place)?;
     let mut side = |field: &str| entity(fields.remove(field), format!("{place}.{field}"));
     let (principals, objects) = (side("principals")?, side(action.object_field())?);
+    let own = action.has_owner().then(|| fields.remove("own")).flatten();
+    let is_own = own.map_or(Some(false), |it| it.as_bool());
+    let is_own = is_own.ok_or_else(|| wrong_kind(&format!("{place}.own"), "true or false"))?;
     reject_rest(&fields, place)?;
     if let Entity::Values(values) = &objects {
         if let Some(name) = action.rule_without_values() {
@@ -113,7 +116,11 @@ fn rule(action: Action, value: Value, place: &str) -> Result<Rule, ParseError> {
             return Err(wrong_kind(&format!("{place}.agents"), "of the type ANY or NONE"));
         }
     }
-    Ok(Rule { principals, objects })
+    Ok(Rule {
+        principals,
+        objects,
+        is_own,
+    })
 }
 
 fn entity(value: Option<Value>, place: String) -> Result<Entity, ParseError> {

@@ -27,7 +27,13 @@ impl Rights {
     /// Whether the caller may do this to `object`; `None` is an object without a name.
     pub fn allows(&self, action: Action, object: Option<&str>) -> bool {
         let acls = self.acls.as_ref();
-        acls.is_none_or(|acls| acls.allows(self.principal.as_deref(), action, object))
+        acls.is_none_or(|acls| acls.allows(self.principal.as_deref(), action, object, false))
+    }
+
+    /// The same for what belongs to `user` in a framework whose principal is `owner`.
+    pub fn allows_of(&self, action: Action, user: &str, owner: Option<&str>) -> bool {
+        let (acls, principal) = (self.acls.as_ref(), self.principal.as_deref());
+        acls.is_none_or(|acls| acls.allows(principal, action, Some(user), owner.is_some() && owner == principal))
     }
 
     /// Whether the caller may do this to every object there could be, so that nothing has to be looked up or filtered.

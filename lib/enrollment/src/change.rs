@@ -54,7 +54,7 @@ pub enum Change {
     Normalize,
     /// Gives a framework's principal other roles and users. This and the following variants need cluster version 18.
     SetRole(String, Role),
-    /// Stores a [`Record::Exemption`] or a [`Record::Handover`].
+    /// Stores a [`Record::Exemption`], a [`Record::Handover`] or a [`Record::Privilege`].
     Concede(Record),
     /// Removes such records.
     Withdraw(Vec<Record>),
@@ -153,7 +153,7 @@ impl Directory {
             Change::Forget => self.forgettable(now)?,
             Change::Normalize => self.normalize(now),
             Change::SetRole(principal, role) => self.set_role(principal, role)?,
-            Change::Concede(record @ (Record::Exemption(_) | Record::Handover(..))) => {
+            Change::Concede(record @ (Record::Exemption(_) | Record::Handover(..) | Record::Privilege(..))) => {
                 Vec::from_iter((!self.has_concession(record)).then(|| record.clone()))
             }
             Change::Concede(_) => return Err(invalid("this record cannot be stored directly")),

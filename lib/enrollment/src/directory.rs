@@ -23,6 +23,8 @@ pub struct Directory {
     pub(crate) exemptions: OrdSet<String>,
     /// Principals by framework id.
     pub(crate) handovers: OrdMap<String, String>,
+    /// Each with its principal in front.
+    pub(crate) privileges: OrdSet<(String, String)>,
     migration: Option<Arc<Migration>>,
     by_principal: OrdSet<(String, String)>,
     by_address: OrdSet<(Ipv4Addr, String)>,
@@ -183,6 +185,7 @@ impl Directory {
             Record::Token(token) => drop(self.tokens.insert(token.digest.clone(), token)),
             Record::Exemption(principal) => drop(self.exemptions.insert(principal)),
             Record::Handover(framework_id, principal) => drop(self.handovers.insert(framework_id, principal)),
+            Record::Privilege(principal, privilege) => drop(self.privileges.insert((principal, privilege))),
             Record::Placement(placement) => {
                 self.revocations ^= move_bits(&placement);
                 self.placements.insert(placement.id.clone(), placement);
@@ -213,6 +216,10 @@ impl Directory {
             Record::Token(token) => self.tokens.remove(&token.digest).map(Record::Token),
             Record::Exemption(principal) => self.exemptions.remove(principal).map(Record::Exemption),
             Record::Handover(id, _) => (self.handovers.remove(id)).map(|former| Record::Handover(id.clone(), former)),
+            Record::Privilege(principal, privilege) => {
+                let former = self.privileges.remove(&(principal.clone(), privilege.clone()));
+                former.map(|_| record.clone())
+            }
             Record::Placement(placement) => {
                 let former = self.placements.remove(&placement.id)?;
                 self.revocations ^= move_bits(&former);
@@ -242,6 +249,7 @@ fn access_bits(record: &Record) -> u64 {
         Record::Placement(it) if it.moves > 0 => format!("moved {}", it.unit()),
         Record::Exemption(principal) => format!("exemption {principal}"),
         Record::Handover(framework_id, principal) => format!("handover {framework_id} {principal}"),
+        Record::Privilege(principal, privilege) => format!("privilege {principal} {privilege}"),
         Record::Migration(it) if it.is_finished => "migration".to_owned(),
         _ => return 0,
     };

@@ -8,6 +8,15 @@ use crate::{Denial, Directory, Record, Role};
 /// With the value `false` in a `FrameworkInfo`, it tells agents that the executors may not send their tokens.
 pub const EXECUTOR_TOKENS_LABEL: &str = "mesoraft.executor_tokens";
 
+/// The masters append it to the `FrameworkInfo` that agents get, with the value [`RESTRICTED`] or `trusted`. Agents then keep
+/// the framework's tasks apart from those of others.
+pub const ISOLATION_LABEL: &str = "mesoraft.isolation";
+/// The framework may not run tasks as root.
+pub const RESTRICTED: &str = "restricted";
+
+/// In a privilege, it precedes the path of a tree in the ZooKeeper store.
+pub const ZNODE: &str = "znode:";
+
 /// The request of `mesoraft identities update`. What is `None` stays as it is.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
@@ -23,6 +32,10 @@ pub struct FrameworkUpdate {
     pub executor_tokens: Option<bool>,
     /// The id of a framework of another principal, as which it may subscribe.
     pub adopt: Option<String>,
+    /// Privileges to add.
+    pub grant: Vec<String>,
+    /// Privileges to take away.
+    pub withdraw: Vec<String>,
 }
 
 impl Directory {
@@ -46,16 +59,29 @@ impl Directory {
         self.exemptions.contains(principal)
     }
 
+    /// What this principal has been granted.
+    pub fn privileges_of<'a>(&'a self, principal: &'a str) -> impl Iterator<Item = &'a str> {
+        let entries = self.privileges.range((principal.to_owned(), String::new())..);
+        entries
+            .take_while(move |(name, _)| name == principal)
+            .map(|(_, privilege)| privilege.as_str())
+    }
+
+    /// The same for all principals.
+    pub fn privileges(&self) -> impl Iterator<Item = &(String, String)> {
+        self.privileges.iter()
+    }
+
     /// The principal to which an operator has handed over this framework.
     pub fn adopter_of(&self, framework_id: &str) -> Option<&str> {
         self.handovers.get(framework_id).map(String::as_str)
     }
 
-    /// The exemptions and handovers whose principal is no longer a framework's, and the handovers that are not `is_pending`.
+    /// The exemptions, privileges and handovers whose principal is no longer a framework's, and the handovers that are not `is_pending`.
     pub fn stale_concessions(&self, now: u64, is_pending: impl Fn(&str, &str) -> bool) -> Vec<Record> {
         let has_ended = |principal: &str| self.framework_or_token(principal, now).is_none();
         let is_stale = |record: &Record| match record {
-            Record::Exemption(principal) => has_ended(principal),
+            Record::Exemption(principal) | Record::Privilege(principal, _) => has_ended(principal),
             Record::Handover(framework_id, principal) => has_ended(principal) || !is_pending(framework_id, principal),
             _ => false,
         };
@@ -65,13 +91,17 @@ impl Directory {
     pub(crate) fn concessions(&self) -> impl Iterator<Item = Record> {
         let handovers = self.handovers.iter();
         let handovers = handovers.map(|(id, principal)| Record::Handover(id.clone(), principal.clone()));
-        self.exemptions.iter().cloned().map(Record::Exemption).chain(handovers)
+        let privileges = self.privileges().cloned();
+        let privileges = privileges.map(|(principal, privilege)| Record::Privilege(principal, privilege));
+        let exemptions = self.exemptions.iter().cloned().map(Record::Exemption);
+        exemptions.chain(handovers).chain(privileges)
     }
 
     pub(crate) fn has_concession(&self, record: &Record) -> bool {
         match record {
             Record::Exemption(principal) => self.is_exempt(principal),
             Record::Handover(framework_id, principal) => self.adopter_of(framework_id) == Some(principal),
+            Record::Privilege(principal, privilege) => self.privileges_of(principal).any(|it| it == privilege),
             _ => false,
         }
     }

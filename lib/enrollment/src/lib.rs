@@ -24,7 +24,7 @@ pub use change::Change;
 pub use claims::{Claim, Inspection, Standing, State, Voucher};
 pub use denial::Denial;
 pub use directory::Directory;
-pub use frameworks::{EXECUTOR_TOKENS_LABEL, FrameworkUpdate};
+pub use frameworks::{EXECUTOR_TOKENS_LABEL, FrameworkUpdate, ISOLATION_LABEL, RESTRICTED, ZNODE};
 pub use join_token::JoinToken;
 pub use migration::{Migration, MigrationProgress, is_restriction};
 pub use protocol::{Admission, Bundle, Call, Certificates, Issuer, Join, Overview, Pems, Review, Trust};

@@ -28,6 +28,8 @@ pub enum Record {
     Handover(String, String),
     /// Since cluster version 19.
     Migration(Arc<Migration>),
+    /// A framework's principal, and a privilege that it is granted. Since cluster version 21.
+    Privilege(String, String),
 }
 
 /// Decides the certificates and the permissions of an identity.
@@ -75,6 +77,11 @@ impl Role {
             Role::Nodes { .. } => "kubernetes",
             Role::Viewer => "viewer",
         }
+    }
+
+    /// The organizational unit in its certificates.
+    pub fn unit(&self) -> String {
+        format!("mesoraft {}", self.name())
     }
 
     /// Whether it is a service that `join` installs.

@@ -15,7 +15,7 @@ use recurring::RecurringBy;
 use tokio::io::AsyncWriteExt;
 use tokio::net::{TcpListener, TcpStream};
 
-pub use self::socket_owner::{SocketOwner, socket_owner};
+pub use self::socket_owner::{SocketOwner, socket_cgroups, socket_owner};
 
 /// Longest wait for a rejected client to close. Closing first would make the kernel discard the reason.
 const LINGER: Duration = Duration::from_millis(500);

@@ -27,7 +27,7 @@ use futures_util::future::BoxFuture;
 use tokio::io::{AsyncRead, AsyncWrite};
 
 pub use blocking::{Blocking, block_in_place};
-pub use gate::{FindUser, Gate, SocketOwner, Stranger, socket_owner};
+pub use gate::{FindUser, Gate, SocketOwner, Stranger, socket_cgroups, socket_owner};
 pub use leniency::{Leniency, Weakness};
 pub use name_cache::NameCache;
 pub use peek::{Peek, PeekAndUpdate, Peeked};
@@ -54,6 +54,20 @@ pub trait Listener: Send + Debug + 'static {
 
     /// The address really bound (the port is set where 0 was asked for).
     fn local_addr(&self) -> io::Result<SocketAddr>;
+
+    /// Of the client that `accept` has just returned, at a port that requires certificates.
+    fn take_subject(&mut self) -> Option<Subject> {
+        None
+    }
+}
+
+/// The holder of a verified certificate.
+#[derive(Clone, Debug)]
+pub struct Subject {
+    /// Its common name.
+    pub name: String,
+    /// Its organizational units.
+    pub units: Vec<String>,
 }
 
 /// Opens and accepts connections.

@@ -16,7 +16,7 @@ use futures_util::future::BoxFuture;
 use nix::sys::resource::{Resource, getrlimit};
 use openssl::ssl::SslVerifyMode;
 use recurring::RecurringBy;
-use seams::{BoxStream, Listener, Stream};
+use seams::{BoxStream, Listener, Stream, Subject};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::runtime::Handle;
 use tokio::sync::oneshot;
@@ -28,7 +28,7 @@ use tracing::{debug, warn};
 
 use crate::admission::{Admissions, ClientKind, UNFINISHED_TIME};
 use crate::lenient::{self, Leniency, WeakPeer};
-use crate::peers::Peer;
+use crate::peers::{Peer, subject_of};
 use crate::reload::Current;
 use crate::stream::{Connection, explain_handshake, refusal};
 use crate::threads::Threads;
@@ -65,7 +65,7 @@ const RAFT_ROOM: Room = Room {
 };
 
 /// `None` for a connection on which nothing came: a port check, or a replica that watches whether this one lives.
-type Opened = io::Result<Option<BoxStream>>;
+type Opened = io::Result<Option<(BoxStream, Option<Subject>)>>;
 
 /// What the handshakes of a port share.
 #[derive(Debug)]
@@ -92,6 +92,8 @@ pub(crate) struct TlsListener {
     /// By their arrival. Dropping a sender ends its handshake.
     under_way: BTreeMap<(Instant, SocketAddr), oneshot::Sender<()>>,
     last_success: Instant,
+    /// Of the last client.
+    subject: Option<Subject>,
     runtime: Handle,
     _threads: (Threads, Arc<Threads>),
     refused: RecurringBy<(IpAddr, String)>,
@@ -130,6 +132,7 @@ impl TlsListener {
             handshakes: JoinSet::new(),
             under_way: BTreeMap::new(),
             last_success: Instant::now(),
+            subject: None,
             runtime,
             _threads: (own_thread, threads),
             refused: RecurringBy::default(),
@@ -161,8 +164,8 @@ impl TlsListener {
                     let ((arrived, peer), opened) = done?;
                     self.under_way.remove(&(arrived, peer));
                     match opened {
-                        Ok(Some(stream)) => {
-                            self.last_success = Instant::now();
+                        Ok(Some((stream, subject))) => {
+                            (self.last_success, self.subject) = (Instant::now(), subject);
                             return Ok((stream, peer));
                         }
                         Ok(None) => {}
@@ -209,6 +212,10 @@ impl Listener for TlsListener {
     fn local_addr(&self) -> io::Result<SocketAddr> {
         self.below.local_addr()
     }
+
+    fn take_subject(&mut self) -> Option<Subject> {
+        self.subject.take()
+    }
 }
 
 async fn open(
@@ -231,12 +238,12 @@ async fn open(
         biased;
         first = stream.read_u8() => first,
         // A TLS client speaks at once. A plain agent may connect long before it has something to say.
-        _ = timeout_at(deadline, &mut displaced) => return Ok(accepts_plain.then(|| plain(stream))),
+        _ = timeout_at(deadline, &mut displaced) => return Ok(accepts_plain.then(|| (plain(stream), None))),
     };
     let Ok(first) = first else { return Ok(None) };
     let mut stream = Connection::new(first, stream);
     if first != TLS_HANDSHAKE && accepts_plain {
-        return Ok(Some(plain(Box::new(stream))));
+        return Ok(Some((plain(Box::new(stream)), None)));
     }
     let (kind, left) = (
         ClientKind::of(stream.peek()),
@@ -315,7 +322,7 @@ async fn secure(
     }
 }
 
-async fn handshake(port: &Port, stream: impl Stream, address: SocketAddr) -> io::Result<BoxStream> {
+async fn handshake(port: &Port, stream: impl Stream, address: SocketAddr) -> io::Result<(BoxStream, Option<Subject>)> {
     let (current, settings, peer) = (&port.current, &port.current.settings, address.ip());
     let mut session = current.session(settings.require_client_cert)?;
     if port.certificates.is_some() {
@@ -330,15 +337,19 @@ async fn handshake(port: &Port, stream: impl Stream, address: SocketAddr) -> io:
     }
     if let Some(certificates) = &port.certificates {
         return Ok(match lenient::is_certified(current, stream.ssl(), peer).await? {
-            true => certificates.track(WeakPeer::Certified(address), Box::new(stream)),
-            false => Box::new(stream),
+            true => (certificates.track(WeakPeer::Certified(address), Box::new(stream)), None),
+            false => (Box::new(stream), None),
         });
     }
     if settings.require_client_cert {
         names::check(settings, stream.ssl().peer_certificate(), &peer.to_string()).await?;
     }
     let lease = current.peers.connected(Peer::Client(peer), stream.ssl())?;
-    Ok(Box::new(Connection::leased(lease, stream)))
+    let certificate = stream.ssl().peer_certificate().filter(|_| settings.require_client_cert);
+    Ok((
+        Box::new(Connection::leased(lease, stream)),
+        certificate.as_ref().map(subject_of),
+    ))
 }
 
 /// Ends a refused connection so that the reason arrives.

@@ -91,12 +91,9 @@ impl Entry {
             .filter_map(|it| Some((unix_seconds(it.not_after()).ok()?, it)));
         let (expires_at, earliest) = ends.min_by_key(|(end, _)| *end)?;
         let start = unix_seconds(earliest.not_before()).unwrap_or(expires_at);
-        let name = chain[0].subject_name().entries_by_nid(Nid::COMMONNAME).next();
         Some(Entry {
             digest: chain[0].digest(MessageDigest::sha256()).ok()?.to_vec(),
-            name: name.map_or_else(String::new, |it| {
-                format!("{:.64}", String::from_utf8_lossy(it.data().as_slice()))
-            }),
+            name: format!("{:.64}", subject_of(&chain[0]).name),
             earliest: earliest.clone(),
             expires_at,
             report_from: expires_at - notice_seconds(expires_at - start),
@@ -131,6 +128,16 @@ impl Entry {
             blocks_reconnection: has_expired && self.is_verified && self.is_in_use && matches!(peer, Peer::Server(_)),
             units: units_of(&self.chain[0]).collect(),
         }
+    }
+}
+
+pub(crate) fn subject_of(certificate: &X509) -> seams::Subject {
+    let name = certificate.subject_name().entries_by_nid(Nid::COMMONNAME).next();
+    seams::Subject {
+        name: name.map_or_else(String::new, |it| {
+            String::from_utf8_lossy(it.data().as_slice()).into_owned()
+        }),
+        units: units_of(certificate).collect(),
     }
 }
 

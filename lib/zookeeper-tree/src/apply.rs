@@ -103,6 +103,7 @@ impl Tree {
     pub(crate) fn unlink(&mut self, path: &str, effects: &mut Vec<Effect>) {
         if let Some(node) = self.take_node(path) {
             effects.push(self.change(ChangeKind::Deleted, path, node.acl.clone()));
+            self.remove_owner(path);
             self.count_child(path, -1, effects);
         }
     }
@@ -126,6 +127,7 @@ impl Tree {
             path: path.to_owned(),
             zxid: self.zxid,
             acl,
+            owner: self.top_of(path).and_then(|top| self.owners.get(top)).cloned(),
         })
     }
 }
@@ -144,7 +146,15 @@ impl Transaction<'_> {
             }
             Command::Multi(attachment, credentials, operations) => {
                 let session = self.attached(*attachment)?.id;
-                return Ok(Outcome::Multi(self.multi(session, credentials, operations)));
+                return Ok(self.multi(operations, |this, it| this.write(session, credentials, it)));
+            }
+            Command::WriteAs(attachment, writer, operation) => {
+                let session = self.attached(*attachment)?.id;
+                return self.write_as(session, writer, operation).map(Outcome::Written);
+            }
+            Command::MultiAs(attachment, writer, operations) => {
+                let session = self.attached(*attachment)?.id;
+                return Ok(self.multi(operations, |this, it| this.write_as(session, writer, it)));
             }
             Command::Import(import) => return Ok(self.import(import)),
             Command::View => return Ok(Outcome::View(Box::new(self.tree.clone()))),

@@ -6,6 +6,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use crate::acl::Credentials;
+use crate::owners::Writer;
 use crate::types::{ImportedNode, Operation};
 
 /// Commands from one master. An empty batch shows that the master is alive.
@@ -85,6 +86,10 @@ pub enum Command {
     Import(Import),
     /// Yields the tree at this point, for reads that a client pipelined between two writes.
     View,
+    /// `Write` by a client that has an identity. This and the next variant need cluster version 21.
+    WriteAs(Attachment, Box<Writer>, Operation),
+    /// The same for `Multi`.
+    MultiAs(Attachment, Box<Writer>, Vec<Operation>),
 }
 
 impl Command {

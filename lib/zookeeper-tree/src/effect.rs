@@ -29,6 +29,8 @@ pub struct Change {
     pub zxid: i64,
     /// Only clients that may read the node are notified.
     pub acl: AclList,
+    /// Of its tree, at that time.
+    pub owner: Option<std::sync::Arc<str>>,
 }
 
 /// What happened to a node.

@@ -7,7 +7,7 @@ use planted::ZkBug;
 
 use crate::acl::Credentials;
 use crate::apply::Transaction;
-use crate::effect::{ChangeKind, Limit};
+use crate::effect::{ChangeKind, Limit, Outcome};
 use crate::node::{AclList, Data, Node};
 use crate::path;
 use crate::reserved::SYSTEM_PATHS;
@@ -50,6 +50,20 @@ impl Tree {
         Ok(node)
     }
 
+    /// With the number that a sequential node gets.
+    pub(crate) fn path_of_new(&self, create: &Create) -> String {
+        let is_sequential = mode(create, 0).is_ok_and(|(_, is_sequential)| is_sequential);
+        if !is_sequential {
+            return create.path.clone();
+        }
+        let parent = path::split(&create.path).and_then(|(parent, _)| self.node(parent));
+        let number = parent.map_or(0, |it| match ZkBug::SequenceReused.is_injected() {
+            true => it.children,
+            false => it.sequence,
+        });
+        format!("{}{number:010}", create.path)
+    }
+
     pub(crate) fn acl_list(&self, path: &str, entries: Vec<Acl>) -> AclList {
         let shared = path::key(path).and_then(|key| self.shared_acl(&key, &entries));
         shared.unwrap_or_else(|| AclList::new(entries))
@@ -73,38 +87,29 @@ impl Transaction<'_> {
 
     pub(crate) fn multi(
         &mut self,
-        session: i64,
-        who: &Credentials,
         operations: &[Operation],
-    ) -> Vec<Result<Written, Code>> {
+        write: impl Fn(&mut Self, &Operation) -> Result<Written, Code>,
+    ) -> Outcome {
         let written = self.atomically(|this| {
-            let write = |(index, operation)| {
-                this.write(session, who, operation)
-                    .map(Ok)
-                    .map_err(|code| (index, code))
-            };
+            let write = |(index, operation)| write(this, operation).map(Ok).map_err(|code| (index, code));
             operations.iter().enumerate().map(write).collect()
         });
-        written.unwrap_or_else(|(failed, code)| {
+        Outcome::Multi(written.unwrap_or_else(|(failed, code)| {
             let code_at = |index: usize| match index.cmp(&failed) {
                 Ordering::Less => Code::OK,
                 Ordering::Equal => code,
                 Ordering::Greater => Code::RUNTIME_INCONSISTENCY,
             };
             (0..operations.len()).map(code_at).map(Err).collect()
-        })
+        }))
     }
 
     fn create(&mut self, session: i64, who: &Credentials, create: &Create) -> Result<Written, Code> {
-        let (kind, is_sequential) = mode(create, session)?;
+        let (kind, _) = mode(create, session)?;
         let (parent, _) = path::split(&create.path).ok_or(Code::BAD_ARGUMENTS)?;
         let acl = who.resolve(&create.acl)?;
         let parent = self.tree.access(parent, who, Acl::CREATE)?;
-        let path = match is_sequential {
-            true if ZkBug::SequenceReused.is_injected() => format!("{}{:010}", create.path, parent.children),
-            true => format!("{}{:010}", create.path, parent.sequence),
-            false => create.path.clone(),
-        };
+        let path = self.tree.path_of_new(create);
         require(path::is_valid(&path), Code::BAD_ARGUMENTS)?;
         require(self.tree.node(&path).is_none(), Code::NODE_EXISTS)?;
         require(

@@ -37,3 +37,9 @@ pub(crate) fn of_key(key: &str) -> String {
 pub(crate) fn stem(path: &str) -> &str {
     if path == "/" { "" } else { path }
 }
+
+/// The path and its ancestors, except the root, from the top.
+pub(crate) fn enclosing(path: &str) -> impl Iterator<Item = &str> {
+    let ancestors = path.match_indices('/').skip(1).map(|(end, _)| &path[..end]);
+    ancestors.chain([path])
+}

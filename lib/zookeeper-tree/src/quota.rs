@@ -6,7 +6,7 @@
 use std::sync::Arc;
 
 use crate::node::Node;
-use crate::path;
+use crate::path::{self, enclosing};
 use crate::tree::Tree;
 
 const ROOT: &str = "/zookeeper/quota";
@@ -69,12 +69,6 @@ impl Quota {
 fn limited_by(key: &str) -> Option<&str> {
     let subtree = key.strip_prefix(ROOT)?.strip_suffix(LIMITS_KEY)?;
     subtree.starts_with('/').then_some(subtree)
-}
-
-/// The path and its ancestors, except the root.
-fn enclosing(path: &str) -> impl Iterator<Item = &str> {
-    let ancestors = path.match_indices('/').skip(1).map(|(end, _)| &path[..end]);
-    ancestors.chain([path])
 }
 
 impl Tree {

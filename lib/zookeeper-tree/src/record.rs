@@ -17,6 +17,8 @@ enum Kind {
     Head(Box<Head>),
     Session(Arc<Session>),
     Node(Arc<str>, Arc<Node>),
+    /// The path of a top-level node, and its owner. Since cluster version 21.
+    Owner(Arc<str>, Arc<str>),
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -33,6 +35,7 @@ impl Record {
             Kind::Head(head) => crate::hash(head),
             Kind::Session(session) => crate::hash(session),
             Kind::Node(key, node) => node.hash(key),
+            Kind::Owner(top, owner) => crate::hash(&(top, owner)),
         }
     }
 }
@@ -45,7 +48,13 @@ impl Tree {
             .nodes
             .iter()
             .map(|(key, node)| Kind::Node(key.clone(), node.clone()));
-        self.head().into_iter().chain(sessions.chain(nodes).map(Record))
+        let owners = self
+            .owners
+            .iter()
+            .map(|(top, owner)| Kind::Owner(top.clone(), owner.clone()));
+        self.head()
+            .into_iter()
+            .chain(sessions.chain(nodes).chain(owners).map(Record))
     }
 
     /// Adds a record of another tree. Once all are added, the trees are equal.
@@ -57,6 +66,7 @@ impl Tree {
                 self.last_batches = head.last_batches.into_iter().collect();
             }
             Kind::Session(session) => self.put_session(session),
+            Kind::Owner(top, owner) => self.put_owner(top, owner),
             Kind::Node(key, mut node) => {
                 if let Some(shared) = self.shared_acl(&key, node.acl()) {
                     Arc::make_mut(&mut node).acl = shared;

@@ -31,7 +31,9 @@ pub struct Tree {
     bytes: u64,
     /// By the path of their subtree.
     pub(crate) quotas: OrdMap<Arc<str>, Quota>,
-    /// Wrapping sum over nodes and sessions.
+    /// Principals, by the path of a top-level node.
+    pub(crate) owners: OrdMap<Arc<str>, Arc<str>>,
+    /// Wrapping sum over nodes, sessions and owners.
     pub(crate) hash: u128,
 }
 

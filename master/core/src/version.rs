@@ -41,6 +41,7 @@ pub const FEATURES: &[Feature] = &[
     FRAMEWORK_IDENTITIES,
     MIGRATIONS,
     UNIQUE_IDS,
+    TENANTS,
 ];
 
 /// A new cluster begins with a snapshot of a former one: the command `RestoreState`, and the record that says so.
@@ -162,6 +163,12 @@ pub const MIGRATIONS: Feature = Feature {
 pub(crate) const UNIQUE_IDS: Feature = Feature {
     since: 20,
     name: "ids that are unique after a rollback",
+};
+
+/// The record `Privilege`, and the store's commands `WriteAs` and `MultiAs` with the record of an owner.
+pub const TENANTS: Feature = Feature {
+    since: 21,
+    name: "grants, and owners in the ZooKeeper store",
 };
 
 /// The version up to which this program can do everything.

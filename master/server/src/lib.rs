@@ -34,7 +34,7 @@ pub use config::rate_limits::RateLimits;
 pub use config::{ConfigError, DetectionConfig, FollowerMode, MasterConfig, RemovalRate};
 pub use http::operator::zookeeper::imported_node;
 pub use master::{Master, StartError};
-pub use relay::{LocalClients, RelaySettings};
+pub use relay::{LocalClients, RelaySettings, relay_recognizes_tasks};
 pub use security::access::Access;
 pub use security::exposure::{Encryption, Protection};
 pub use security::secrets::SecretsKeys;

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use anyhow::{Context, Result, ensure};
-use cluster_tests::cluster::{Cluster, PATIENCE};
+use cluster_tests::cluster::{Cluster, PATIENCE, binary};
 use cluster_tests::http;
 use cluster_tests::master;
 use cluster_tests::subscriber::{Subscriber, framework_info};
@@ -327,48 +327,54 @@ fn create_and_launch(framework: &Subscriber, offer: &Value, tasks: &[Value]) -> 
 }
 
 #[test]
-fn a_volume_with_a_nested_path_is_skipped_with_a_warning() -> Result<()> {
+fn a_volume_is_attached_at_any_valid_path_and_a_task_never_runs_without_it() -> Result<()> {
     let mut cluster = Cluster::builder().masters(1).agents(1).start()?;
     let framework = sharing(&mut cluster)?;
     let (position, offer) = framework.wait_for_offer(0)?;
-    let nested = task("nested", &offer, "test ! -e data", &shared_at("data/db", "RW"));
-    create_and_launch(&framework, &offer, &[nested])?;
+    let tasks = [
+        task("nested", &offer, "touch var/db/nested", &shared_at("./var/db/", "RW")),
+        task(
+            "absolute",
+            &offer,
+            "touch /srv/db/absolute",
+            &shared_at("/srv/db", "RW"),
+        ),
+        task("outside", &offer, "true", &shared_at("../db", "RW")),
+    ];
+    create_and_launch(&framework, &offer, &tasks)?;
     framework.follow("nested", "TASK_FINISHED", position)?;
-    wait_until("the agent warns", PATIENCE, || {
-        Ok(cluster.agents[0].log_text().contains(r#"skipped the volume "data/db""#))
-    })?;
-    cluster.passed()
-}
+    framework.follow("absolute", "TASK_FINISHED", position)?;
+    framework.follow("outside", "TASK_LOST", position)?;
+    let directory = volume_folder(&cluster, "web", "store");
+    ensure!(directory.join("nested").exists() && directory.join("absolute").exists());
 
-#[test]
-fn an_executors_skipped_volume_is_reported_once() -> Result<()> {
-    let mut cluster = Cluster::builder().masters(1).agents(1).start()?;
-    let framework = sharing(&mut cluster)?;
-    let (position, offer) = framework.wait_for_offer(0)?;
-    let disk = json!({"name": "disk", "type": "SCALAR", "scalar": {"value": 32.0}});
-    let tasks = ["one", "two"].map(|id| task(id, &offer, "true", &disk));
-    let mut nested = volume(64.0, "store", "web");
-    nested["disk"]["volume"]["container_path"] = json!("data/db");
-    let executor = json!({
-        "type": "DEFAULT", "executor_id": {"value": "pod"}, "framework_id": framework.framework_id()?,
-        "resources": [
-            {"name": "cpus", "type": "SCALAR", "scalar": {"value": 0.1}},
-            {"name": "mem", "type": "SCALAR", "scalar": {"value": 32.0}},
-            disk, nested,
-        ],
-    });
-    let operations = json!([
-        {"type": "RESERVE", "reserve": {"resources": [reserved("disk", 64.0, "web")]}},
-        {"type": "CREATE", "create": {"volumes": [volume(64.0, "store", "web")]}},
-        {"type": "LAUNCH_GROUP", "launch_group": {"executor": executor, "task_group": {"tasks": tasks}}},
-    ]);
-    accept(&framework, &[offer], &operations)?;
-    framework.follow("one", "TASK_FINISHED", position)?;
-    framework.follow("two", "TASK_FINISHED", position)?;
-    // The agent writes its queued log lines before it exits.
+    // As if its disk were not mounted.
     cluster.agents[0].terminate(PATIENCE)?;
-    let log = cluster.agents[0].log_text();
-    ensure!(log.matches(r#"skipped the volume "data/db""#).count() == 1, "{log}");
+    let aside = directory.with_file_name("unmounted");
+    std::fs::rename(&directory, &aside)?;
+    cluster.agents[0].start()?;
+    let warns = |cluster: &mut Cluster| -> Result<bool> {
+        let master = format!("--master=127.0.0.1:{}", cluster.leader_port()?);
+        let status = std::process::Command::new(binary()?)
+            .args(["status", &master])
+            .output()?;
+        Ok(String::from_utf8([status.stdout, status.stderr].concat())?.contains("persistent volumes are missing"))
+    };
+    wait_until("status names the volume", PATIENCE, || warns(&mut cluster))?;
+    framework.close();
+    let read = |cluster: &mut Cluster, state: &str| {
+        let framework = sharing(cluster)?;
+        let fits = |it: &Value| has_volume(it, "store") && resources(it).any(|it| it["name"] == "cpus");
+        let (position, offer) = offer_with(&framework, "the volume", 0, fits)?;
+        let reader = task("reader", &offer, "test -e data/nested", &shared_at("data", "RW"));
+        framework.launch(&offer, &json!([reader]))?;
+        framework.follow("reader", state, position).map(|_| framework.close())
+    };
+    read(&mut cluster, "TASK_FAILED")?;
+    ensure!(!directory.exists(), "the agent has created an empty volume");
+    std::fs::rename(&aside, &directory)?;
+    read(&mut cluster, "TASK_FINISHED")?;
+    wait_until("the warning ends", PATIENCE, || warns(&mut cluster).map(|it| !it))?;
     cluster.passed()
 }
 

@@ -4,7 +4,7 @@ use anyhow::Result;
 
 use super::run;
 
-const VOCABULARY: &str = r#"me=$(id -un)
+pub(super) const VOCABULARY: &str = r#"me=$(id -un)
     # schedule DIRECTORY FIELDS: starts a scheduler, which writes DIRECTORY.log.
     scheduler() { python3 $CARGO_MANIFEST_DIR/tests/identities/scheduler.py $NET.1:5050 $1 "{\"name\": \"$1\", $2}"; }
     schedule() { : > $1.log; scheduler "$@" >> $1.log 2>&1 & eventually grep subscribed $1.log; }

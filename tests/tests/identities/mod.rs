@@ -17,6 +17,7 @@ mod restores;
 mod second_day;
 pub(crate) mod separation;
 mod templates;
+pub(crate) mod tenants;
 mod verifiers;
 
 use anyhow::Result;

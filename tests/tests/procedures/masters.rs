@@ -2,7 +2,7 @@
 
 use anyhow::{Result, ensure};
 use cluster_tests::cluster::binary;
-use cluster_tests::releases::binary_of_0_6;
+use cluster_tests::releases::previous_binary;
 
 use crate::procedures::coverage::Test;
 use crate::procedures::page::{edit, section};
@@ -155,12 +155,11 @@ fn one_master_moves_and_then_all() -> Result<()> {
     })
 }
 
-/// The page's steps need a release with an older cluster version. `upgrade::previous` has the last release.
 #[test]
-#[ignore = "needs root, ip, jq, Python and the binary of 0.6.0"]
+#[ignore = "needs root, ip, jq, Python and the previous release"]
 fn a_cluster_is_upgraded_and_rolled_back() -> Result<()> {
     site::run(Test::Upgrade, |site| {
-        let (previous, current) = (binary_of_0_6()?, binary()?);
+        let (previous, current) = (previous_binary()?, binary()?);
         for host in MASTERS.into_iter().chain(AGENTS) {
             site.machine(host)?.install(&previous)?;
         }

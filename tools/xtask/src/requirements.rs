@@ -45,14 +45,11 @@ const PROGRAMS: &[(&str, Install, Tests)] = &[
             "upgrade::previous::",
             "histories::",
             "identities::",
+            "procedures::masters::",
             "cluster::chaos::a_secured_cluster_of_two_",
         ],
     ),
-    (
-        RELEASE_0_6.variable,
-        || RELEASE_0_6.binary(),
-        &["identities::", "procedures::masters::"],
-    ),
+    (RELEASE_0_6.variable, || RELEASE_0_6.binary(), &["identities::"]),
     (
         RELEASE_0_5.variable,
         || RELEASE_0_5.binary(),

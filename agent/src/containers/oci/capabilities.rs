@@ -26,6 +26,24 @@ pub(crate) fn default() -> BTreeSet<String> {
     DOCKER_DEFAULT.split(' ').map(str::to_owned).collect()
 }
 
+/// The defaults for a framework that may not run as root. A device file would outlast the container, and a raw socket reads the
+/// traffic of others.
+pub(crate) fn restricted() -> BTreeSet<String> {
+    let mut names = default();
+    names.retain(|name| !matches!(name.as_str(), "MKNOD" | "NET_RAW"));
+    names
+}
+
+/// The defaults for an image from `--image_dir`, as a bit mask. No cgroup limits its devices, so it never gets `MKNOD`.
+pub(crate) fn mask_for_image_dir(is_restricted: bool) -> u64 {
+    let names = if is_restricted { restricted() } else { default() };
+    let granted = NAMES
+        .split(' ')
+        .enumerate()
+        .filter(|(_, name)| names.contains(*name) && *name != "MKNOD");
+    granted.fold(0, |mask, (bit, _)| mask | 1 << bit)
+}
+
 /// The value of `cap-add` or `cap-drop`.
 pub(crate) fn parse(text: &str) -> Result<String, String> {
     let upper = text.to_ascii_uppercase();

@@ -1,6 +1,6 @@
 //! The configuration of a container, with Docker's defaults. Source: the OCI runtime specification, `config-linux.md`.
 
-pub(super) mod capabilities;
+pub(crate) mod capabilities;
 pub(super) mod command;
 mod devices;
 mod seccomp;

@@ -51,10 +51,15 @@ impl Request<'_> {
         Ok(())
     }
 
-    pub(super) fn confine(&self, confinement: &mut Confinement, parameters: &Parameters) -> Result<(), String> {
+    pub(super) fn confine(
+        &self,
+        confinement: &mut Confinement,
+        parameters: &Parameters,
+        is_restricted: bool,
+    ) -> Result<(), String> {
         confinement.no_new_privileges |= self.tasks.no_new_privileges;
         confinement.seccomp = self.seccomp(parameters)?;
-        self.set_capabilities(confinement, parameters)?;
+        self.set_capabilities(confinement, parameters, is_restricted)?;
         if confinement.is_privileged && self.tasks.bounding_capabilities.is_some() {
             return Err("'privileged' exceeds this agent's --bounding_capabilities".into());
         }
@@ -94,8 +99,18 @@ impl Request<'_> {
         }
     }
 
-    fn set_capabilities(&self, confinement: &mut Confinement, parameters: &Parameters) -> Result<(), String> {
+    fn set_capabilities(
+        &self,
+        confinement: &mut Confinement,
+        parameters: &Parameters,
+        is_restricted: bool,
+    ) -> Result<(), String> {
         let (linux, operator) = (self.linux(), &self.tasks);
+        let default = if is_restricted {
+            capabilities::restricted()
+        } else {
+            capabilities::default()
+        };
         let allowed = match &operator.bounding_capabilities {
             Some(allowed) => names(allowed),
             None if self.settings.allow_privileged_containers => capabilities::all(),
@@ -116,7 +131,7 @@ impl Request<'_> {
             .bounding_capabilities
             .as_ref()
             .or(effective)
-            .map_or_else(|| &capabilities::default() & &allowed, names);
+            .map_or_else(|| &default & &allowed, names);
         let (added, dropped) = (&parameters.added_capabilities, &parameters.dropped_capabilities);
         if added.contains(capabilities::ALL) {
             bounding = &capabilities::all() - dropped;

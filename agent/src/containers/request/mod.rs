@@ -118,7 +118,7 @@ impl Request<'_> {
         };
         self.read_linux_info(&mut container)?;
         let parameters = Parameters::apply(self.docker().map_or(&[], |docker| &docker.parameters), &mut container)?;
-        self.confine(&mut container.confinement, &parameters)?;
+        self.confine(&mut container.confinement, &parameters, spec.setup.tenant.is_restricted)?;
         if container
             .hostname
             .as_deref()

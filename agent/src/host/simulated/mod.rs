@@ -352,7 +352,6 @@ impl Host for Machine {
             state.links.remove(&links.sandbox.join(name));
         }
         for (name, volume) in &links.wanted {
-            state.disk.create_directory(volume, true);
             state.links.insert(links.sandbox.join(name), volume.clone());
         }
         Ok(())

@@ -150,6 +150,7 @@ impl Subject {
                 // The host's, whatever the task sees. Variables of the task or its image would choose the program and its libraries.
                 let spec = ProcessSpec {
                     environment: vec![("PATH".into(), crate::spec::PROCESS_PATH.into())],
+                    sandbox: "/".into(),
                     root: None,
                     container: None,
                     setup: Default::default(),

@@ -1,4 +1,4 @@
-//! The fetcher cache: one file per user and URI, shared by supervisors without the agent's help.
+//! The fetcher cache: one file per principal, user and URI, shared by supervisors without the agent's help.
 //!
 //! A download goes to `KEY.part`, which is locked, and is renamed to `KEY` when it is complete. Readers hold the file
 //! open, so an entry can be evicted at any time. Nothing is synced, because a starting agent empties the cache.
@@ -48,7 +48,7 @@ impl Cache {
     /// Errors: those of `download`, and of `keep_waiting`, which is polled while another task downloads the URI.
     pub(super) fn get(
         &self,
-        user: &str,
+        owner: &str,
         uri: &str,
         download: impl FnOnce(&File) -> Result<(), String>,
         keep_waiting: impl Fn() -> Result<(), String>,
@@ -56,7 +56,7 @@ impl Cache {
         if self.bytes_max == 0 {
             return Ok(None);
         }
-        let key = hex::encode(Sha256::digest(format!("{user}\0{uri}")));
+        let key = hex::encode(Sha256::digest(format!("{owner}\0{uri}")));
         match self.get_entry(&key, download, keep_waiting) {
             Ok(entry) => Ok(entry),
             Err(Error::Fetch(error)) => Err(error),

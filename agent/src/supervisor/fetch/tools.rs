@@ -1,9 +1,10 @@
 //! Runs the fetcher's tools in the sandbox, as the task's user, until they exit or the task is killed.
 
+use std::fs::File;
 use std::io::{self, Read};
-use std::os::unix::process::CommandExt;
-use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::os::fd::AsRawFd;
+use std::path::Path;
+use std::process::{Child, Stdio};
 use std::sync::mpsc::{RecvTimeoutError, sync_channel};
 use std::time::Duration;
 
@@ -11,8 +12,9 @@ use nix::unistd::Pid;
 
 use super::CANCELLED;
 use super::source::Download;
-use crate::spec::{ProcessSpec, names};
-use crate::supervisor::launcher::{self, Outputs, Surroundings};
+use crate::spec::{Privacy, ProcessSpec, Setup, names};
+use crate::supervisor::init::Init;
+use crate::supervisor::launcher::{self, Input, Outputs, Surroundings};
 use crate::supervisor::run::kill_hard;
 use crate::user::Identity;
 
@@ -24,60 +26,76 @@ const ERROR_BYTES_MAX: u64 = 2048;
 pub(super) struct Tools<'a> {
     spec: &'a ProcessSpec,
     identity: Option<&'a Identity>,
-    kill_request: PathBuf,
+    /// Of the supervisor.
+    directory: &'a Path,
 }
 
 impl<'a> Tools<'a> {
-    pub(super) fn new(spec: &'a ProcessSpec, identity: Option<&'a Identity>, directory: &Path) -> Self {
-        let kill_request = directory.join(names::KILL);
+    pub(super) fn new(spec: &'a ProcessSpec, identity: Option<&'a Identity>, directory: &'a Path) -> Self {
         Tools {
             spec,
             identity,
-            kill_request,
+            directory,
         }
     }
 
     pub(super) fn check_cancelled(&self) -> Result<(), String> {
-        match self.kill_request.exists() {
+        match self.directory.join(names::KILL).exists() {
             true => Err(CANCELLED.into()),
             false => Ok(()),
         }
     }
 
     /// Runs a tool that reads a source, which may take the user's supplementary groups and the agent's proxy settings.
-    pub(super) fn download(&self, Download { arguments, variable }: Download, stdout: Stdio) -> Result<(), String> {
+    pub(super) fn download(&self, download: Download, stdout: Stdio) -> Result<(), String> {
+        self.launch(download, Input::Null, stdout)
+    }
+
+    /// Runs a tool that works within the sandbox.
+    pub(super) fn run(&self, arguments: &[&str], stdin: Option<&File>) -> Result<(), String> {
+        let tool = Download {
+            arguments: arguments.iter().map(|word| (*word).to_owned()).collect(),
+            variable: None,
+        };
+        let input = stdin.map_or(Input::Null, |file| Input::File(file.as_raw_fd()));
+        self.launch(tool, input, Stdio::null())
+    }
+
+    /// A URI, or a link in an archive, may name any path. So a tool sees no more of other tasks than its own task does.
+    fn launch(&self, Download { arguments, variable }: Download, input: Input, stdout: Stdio) -> Result<(), String> {
+        let privacy = self.spec.setup.privacy.clone().map(|privacy| Privacy {
+            temporary: None,
+            gets_more: false,
+            ..privacy
+        });
+        let surroundings = Surroundings {
+            join: None,
+            scratch: self.directory.join(names::MOUNTS),
+            input,
+        };
+        if privacy.is_some() {
+            std::fs::create_dir_all(&surroundings.scratch).map_err(|error| format!("cannot run a tool: {error}"))?;
+        }
         let spec = ProcessSpec {
             value: arguments.first().cloned(),
             arguments,
             environment: environment().chain(variable).collect(),
             user: self.identity.and(self.spec.user.clone()),
             sandbox: self.spec.sandbox.clone(),
+            setup: Setup {
+                has_private_pids: privacy.is_some(),
+                privacy,
+                ..Setup::default()
+            },
             ..ProcessSpec::default()
         };
-        self.wait(|stderr| launcher::start(&spec, &Surroundings::default(), &[], Outputs { stdout, stderr }))
+        self.wait(|stderr| launcher::start_with_init(&spec, &surroundings, &[], Outputs { stdout, stderr }))
     }
 
-    /// Runs a tool that works within the sandbox.
-    pub(super) fn run(&self, arguments: &[&str], stdin: Stdio) -> Result<(), String> {
-        self.wait(|stderr| {
-            let mut command = Command::new(arguments[0]);
-            command
-                .args(&arguments[1..])
-                .current_dir(&self.spec.sandbox)
-                .process_group(0);
-            command.env_clear().envs(environment());
-            if let Some(identity) = self.identity {
-                command.uid(identity.uid).gid(identity.gid);
-            }
-            let started = command.stdin(stdin).stdout(Stdio::null()).stderr(stderr).spawn();
-            started.map_err(|error| format!("cannot run '{}': {error}", arguments[0]))
-        })
-    }
-
-    fn wait(&self, start: impl FnOnce(Stdio) -> Result<Child, String>) -> Result<(), String> {
+    fn wait(&self, start: impl FnOnce(Stdio) -> Result<(Child, Option<Init>), String>) -> Result<(), String> {
         let failed = |error: io::Error| format!("cannot run a tool: {error}");
         let (mut errors, stderr) = io::pipe().map_err(failed)?;
-        let mut child = start(stderr.into())?;
+        let (mut child, _init) = start(stderr.into())?;
         let (sender, closed) = sync_channel(1);
         std::thread::spawn(move || {
             let mut text = Vec::new();

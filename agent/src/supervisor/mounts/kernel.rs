@@ -79,7 +79,7 @@ fn mount_dev(at: &Path) -> Result<(), String> {
     Ok(())
 }
 
-fn mount_new(kind: &str, at: &Path, flags: MsFlags, options: &str) -> Result<(), String> {
+pub(super) fn mount_new(kind: &str, at: &Path, flags: MsFlags, options: &str) -> Result<(), String> {
     mount(Some(kind), at, Some(kind), flags | MsFlags::MS_NOSUID, Some(options))
         .map_err(|error| format!("cannot mount {kind}: {error}"))
 }

@@ -3,13 +3,14 @@
 //! Nothing on the host changes. A mount point that the host does not have is put into a copy of its directory that only
 //! this process sees ([`mirror`]); in its own sandbox, and in volumes it may write to, it is made. An agent that is not root
 //! does the same in a user namespace, where the kernel lets it. Must be called in a process without further threads, which
-//! then becomes the process it is for ([`super::launcher`]). Tasks and images control the paths to mount points, so these
+//! then becomes the process it is for ([`super::launcher`]), or by root in a thread that then starts it. Tasks and images control the paths to mount points, so these
 //! are resolved by [`beneath`] ([`places`]).
 
 mod image;
 mod kernel;
 mod mirror;
 mod places;
+mod private;
 mod table;
 
 use std::fs::{self, File, OpenOptions};
@@ -24,9 +25,11 @@ use nix::sched::{CloneFlags, setns, unshare};
 use nix::unistd::{getegid, geteuid};
 
 use self::places::{Missing, Mounted};
+pub(crate) use self::private::{change_volumes, probe};
 use super::images;
+use super::init::Init;
 use crate::beneath::{self, Leaf, Links, path_of};
-use crate::spec::{RootSpec, Volume, VolumeSource};
+use crate::spec::{RootSpec, Setup, Volume, VolumeSource};
 use crate::user::Identity;
 
 /// No source, type or data of a mount.
@@ -44,8 +47,12 @@ pub(super) struct Plan<'a> {
     pub(super) sandbox: &'a Path,
     /// The files of an image, instead of the host's.
     pub(super) root: Option<&'a RootSpec>,
+    /// What else it has of its own.
+    pub(super) setup: &'a Setup,
     /// Volumes and, for secrets, their content.
     pub(super) volumes: Vec<(&'a Volume, Vec<u8>)>,
+    /// The caller is outside the PID namespace, which has no process yet.
+    pub(super) needs_init: bool,
     /// Who gets what is made; nobody else than the caller when absent.
     pub(super) owner: Option<&'a Identity>,
 }
@@ -53,12 +60,18 @@ pub(super) struct Plan<'a> {
 /// Moves the calling process into a mount namespace of its own with these volumes.
 ///
 /// Errors: a sentence that names the volume and says what the host does not allow, or does not have.
-pub(super) fn enter_own(mut plan: Plan<'_>) -> Result<(), String> {
+pub(super) fn enter_own(mut plan: Plan<'_>) -> Result<Option<Init>, String> {
     separate()?;
     // What is mounted below another volume comes after it, in whatever order they are named.
     let depth = |volume: &Volume| plan.sandbox.join(&volume.container_path).components().count();
     plan.volumes.sort_by_key(|(volume, _)| depth(volume));
     let mut view = View::new(&plan)?;
+    let proc = view.scratch.join("proc");
+    let start_init = || {
+        fs::create_dir(&proc).map_err(|error| format!("cannot create {}: {error}", proc.display()))?;
+        Init::start_shell(Some(&proc))
+    };
+    let init = plan.needs_init.then(start_init).transpose()?;
     let failed = |volume: &Volume, error: String| {
         format!(
             "cannot mount the volume at '{}': {error}",
@@ -75,6 +88,21 @@ pub(super) fn enter_own(mut plan: Plan<'_>) -> Result<(), String> {
     }
     if let Some(root) = plan.root {
         view.enter_image(root)?;
+    } else if let Some(privacy) = &plan.setup.privacy {
+        view.hide(privacy)?;
+    }
+    if plan.setup.has_private_ipc {
+        let (shm, size) = (
+            Path::new("/dev/shm"),
+            plan.setup.shm_bytes.map(|bytes| format!(",size={bytes}")),
+        );
+        kernel::mount_new(
+            "tmpfs",
+            shm,
+            MsFlags::MS_NODEV,
+            &format!("mode=1777{}", size.unwrap_or_default()),
+        )?;
+        view.note_device(shm)?;
     }
     for ((volume, _), source) in plan.volumes.iter().zip(&sources) {
         view.add(volume, source).map_err(|error| failed(volume, error))?;
@@ -83,7 +111,13 @@ pub(super) fn enter_own(mut plan: Plan<'_>) -> Result<(), String> {
         // Images name directories that they do not have.
         view.place(&root.directory, Leaf::Directory)?;
     }
-    view.finish()
+    // Last, because handles are used through the former one.
+    if init.is_some() {
+        move_mount(&proc, Path::new("/proc"))?;
+    } else if plan.setup.has_private_pids {
+        kernel::mount_new("proc", Path::new("/proc"), MsFlags::MS_NODEV | MsFlags::MS_NOEXEC, "")?;
+    }
+    view.finish().map(|()| init)
 }
 
 /// Moves the calling process into a mount namespace without any files. Its working directory serves as a mount point.

@@ -49,7 +49,7 @@ fn remount(path: &Path, tolerated_below: &[Errno]) -> Result<(), String> {
     // The table has real paths.
     let table = path
         .canonicalize()
-        .and_then(|path| Ok((path, std::fs::read("/proc/self/mountinfo")?)));
+        .and_then(|path| Ok((path, std::fs::read("/proc/thread-self/mountinfo")?)));
     let (path, text) = table.map_err(|error| format!("cannot read the mounts: {error}"))?;
     // Of several mounts at one path, the last is on top.
     let mounts: BTreeMap<_, _> = below(&text, &path).into_iter().collect();

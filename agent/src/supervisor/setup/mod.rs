@@ -7,7 +7,6 @@ mod privileges;
 use std::fs::{self, File};
 use std::path::Path;
 
-use nix::mount::{MsFlags, mount};
 use nix::sched::{CloneFlags, setns, unshare};
 use nix::sys::resource::{Resource, setrlimit};
 use proto::v1::r_limit_info::r_limit::Type as RlimitType;
@@ -18,7 +17,7 @@ use crate::user::Identity;
 
 impl Setup {
     pub(super) fn needs_launcher(&self) -> bool {
-        !self.rlimits.is_empty() || self.capabilities.is_some() || self.no_new_privileges
+        !self.rlimits.is_empty() || self.capabilities.is_some()
     }
 
     /// Creates the namespaces, or enters those of the process `join`.
@@ -79,28 +78,6 @@ impl Setup {
             .collect())
     }
 
-    /// Must be called in the container's own mount namespace.
-    pub(super) fn mount_proc_and_shm(&self) -> Result<(), String> {
-        let flags = MsFlags::MS_NOSUID | MsFlags::MS_NODEV;
-        if self.has_private_pids {
-            mount(
-                Some("proc"),
-                "/proc",
-                Some("proc"),
-                flags | MsFlags::MS_NOEXEC,
-                None::<&str>,
-            )
-            .map_err(|error| format!("cannot mount /proc: {error}"))?;
-        }
-        if !self.has_private_ipc {
-            return Ok(());
-        }
-        let size = self.shm_bytes.map(|bytes| format!(",size={bytes}"));
-        let options = format!("mode=1777{}", size.unwrap_or_default());
-        mount(Some("tmpfs"), "/dev/shm", Some("tmpfs"), flags, Some(options.as_str()))
-            .map_err(|error| format!("cannot mount /dev/shm: {error}"))
-    }
-
     /// The last step before `exec`. Limits come first, because raising a hard limit takes privileges.
     pub(super) fn drop_privileges(
         &self,
@@ -109,6 +86,11 @@ impl Setup {
     ) -> Result<(), String> {
         self.rlimits.iter().try_for_each(Rlimit::apply)?;
         privileges::assume(identity, groups, self.capabilities)?;
+        self.forbid_new_privileges()
+    }
+
+    /// Applies to the calling thread, and to what that starts.
+    pub(super) fn forbid_new_privileges(&self) -> Result<(), String> {
         if self.no_new_privileges {
             nix::sys::prctl::set_no_new_privs().map_err(|error| format!("cannot set no_new_privs: {error}"))?;
         }

@@ -63,6 +63,7 @@ impl RelayFlags {
         detection: &DetectionFlags,
         addresses: Vec<IpAddr>,
         store: StoreSettings,
+        identity: Option<IdentityDir>,
     ) -> anyhow::Result<Option<RelaySettings>> {
         ensure!(
             self.relay_local || self.relay_credential.is_none(),
@@ -84,6 +85,7 @@ impl RelayFlags {
         if self.relay_local {
             let local = settings.local.insert(LocalClients::default());
             (local.addresses, local.store, local.credential) = (addresses, store, self.lent_credential()?);
+            local.agent_identity = identity.map(|it| it.path().with_file_name(enrollment::Role::Agent.name()));
         }
         Ok(Some(settings))
     }

@@ -10,11 +10,11 @@ use crate::commands::attribute;
 
 #[derive(Debug, clap::Args)]
 pub(super) struct TaskFlags {
-    /// Program and its arguments; a single argument is run as a shell command
+    /// Program and its arguments; a single argument is run as a shell command [default: the program of --image]
     #[arg(
         last = true,
         value_name = "COMMAND",
-        required_unless_present = "command",
+        required_unless_present_any = ["command", "image"],
         conflicts_with = "command"
     )]
     arguments: Vec<String>,
@@ -47,6 +47,10 @@ pub(super) struct TaskFlags {
     /// the host's file system]
     #[arg(long = "image", value_name = "IMAGE")]
     image: Option<String>,
+
+    /// User as which the tasks run [default: the current user]
+    #[arg(long = "user", value_name = "USER", value_parser = clap::builder::NonEmptyStringValueParser::new())]
+    user: Option<String>,
 }
 
 impl TaskFlags {
@@ -77,6 +81,7 @@ impl TaskFlags {
         task.ports = self.ports.map_or(usize::from(needs_port), usize::from);
         task.attributes.clone_from(&self.attributes);
         task.image.clone_from(&self.image);
+        task.user.clone_from(&self.user);
         Ok(task)
     }
 }

@@ -18,8 +18,8 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(30);
 
 #[derive(Debug, clap::Args)]
 pub(super) struct Lending {
-    /// With --relay: create an identity for this framework, and lend it to every process on this machine that presents
-    /// no credential. An empty name ends that
+    /// With --relay: create an identity for this framework, and lend it to the processes on this machine that present
+    /// no credential, except tasks. An empty name ends that
     #[arg(long = "lend", value_name = "NAME", requires = "relay")]
     lend: Option<String>,
     /// Mesos roles of that framework [default: those that it has, or *]
@@ -76,7 +76,7 @@ impl Lending {
         master.await_readiness(machine.address(&[])?, deadline).await?;
         say(&match name.as_str() {
             "" => "the relay lends no identity".to_owned(),
-            name => format!("every process on this machine can act as the framework {name}"),
+            name => format!("every process on this machine can act as the framework {name}, except tasks"),
         });
         Ok(())
     }

@@ -2,11 +2,11 @@
 
 use std::net::Ipv4Addr;
 
-use anyhow::Result;
+use anyhow::{Result, ensure};
 use enrollment::{Bundle, Role};
 
 use super::service::Service;
-use crate::output::{complain, say};
+use crate::output::say;
 
 const STORE_PORT: u16 = 2181;
 const DETECTION_PORT: u16 = 2182;
@@ -40,6 +40,12 @@ impl Service<'_> {
 
     /// A new member becomes a learner. A voter or a spare stays one.
     pub(super) fn configure_relay(&mut self, bundle: &Bundle, is_first_time: bool) -> Result<()> {
+        let has_agent = self.machine.identity(&Role::Agent).has_identity();
+        ensure!(
+            !(self.machine.relay && has_agent) || master_server::relay_recognizes_tasks(),
+            "a relay could not tell this machine's tasks from its schedulers. Start the agent as root on a host with cgroups \
+             v2, or remove it with `mesoraft leave --agent_only`"
+        );
         let is_voter = bundle
             .identity
             .node_id
@@ -70,12 +76,6 @@ impl Service<'_> {
              their ZooKeeper",
             self.advertised_port()?
         ));
-        if self.machine.identity(&Role::Agent).has_identity() {
-            complain(
-                "warning: this machine's tasks can write to the ZooKeeper store, and use an identity that the relay \
-                 lends; `mesoraft leave --agent_only` removes its agent",
-            );
-        }
         Ok(())
     }
 }

@@ -116,7 +116,7 @@ async fn accept(mut listener: Box<dyn Listener>, store: Store, delegate: Option<
             None => Some(stream),
         };
         if let Some(stream) = stream {
-            store.accept(stream, peer);
+            store.accept(stream, peer, None);
         }
     }
 }

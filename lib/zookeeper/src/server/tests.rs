@@ -209,7 +209,7 @@ async fn a_silent_client_is_given_up_after_its_session_timeout_and_a_pinging_one
     let mode = ReadOnly::new(serving.subscribe(), None);
     let statistics = mode.statistics.clone();
     let store = Store::read_only(mode, limits, Seams::real());
-    store.accept(Box::new(near), (Ipv4Addr::LOCALHOST, 1).into());
+    store.accept(Box::new(near), (Ipv4Addr::LOCALHOST, 1).into(), None);
     tokio::spawn(store.follow(serving.subscribe()));
     let (mut read, mut write) = tokio::io::split(far);
     let mut out = BytesMut::new();

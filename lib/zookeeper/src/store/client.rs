@@ -10,7 +10,7 @@ use crate::protocol::{Request, Response};
 use bytes::BytesMut;
 use tokio::sync::Notify;
 use tokio::time::Instant;
-use zookeeper_tree::{Attachment, Credentials};
+use zookeeper_tree::{Attachment, Credentials, Tenant};
 
 /// Identifies a connection on this master.
 pub(crate) type ClientId = u64;
@@ -25,6 +25,8 @@ pub(crate) struct Client {
     pub(crate) is_relayed: bool,
     pub(crate) phase: Phase,
     pub(crate) credentials: Credentials,
+    /// `None` at a port that admits clients without an identity.
+    pub(crate) tenant: Option<Tenant>,
     pub(crate) timeout: Duration,
     /// When it last sent anything, by the clock of [`Timers`](crate::store::expiry::Timers).
     pub(crate) heard: Duration,
@@ -89,6 +91,7 @@ impl Client {
                 address: Some(peer.ip()),
                 ..Credentials::default()
             },
+            tenant: None,
             timeout: Duration::ZERO,
             heard: Duration::ZERO,
             pending: VecDeque::new(),

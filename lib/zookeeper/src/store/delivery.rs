@@ -20,6 +20,9 @@ use super::requests::Next;
 use crate::codec::EventKind;
 use crate::protocol::encode_event;
 
+/// The ACL of a node that has changed, and the owner of its tree.
+type Readers<'a> = (&'a [Acl], Option<&'a str>);
+
 /// A delivery that has begun.
 pub(crate) struct Delivery {
     batches: IntoIter<AppliedBatch>,
@@ -90,7 +93,7 @@ impl Hub {
 
     fn deliver_effect(&mut self, effect: Effect, delivery: &mut Delivery, now: Instant) {
         match effect {
-            Effect::Changed(it) => self.notify(it.kind, &it.path, it.zxid, it.acl.entries()),
+            Effect::Changed(it) => self.notify(it.kind, &it.path, it.zxid, (it.acl.entries(), it.owner.as_deref())),
             Effect::LimitReached(reached) => delivery.limit = Some(reached),
             Effect::Detached(session) => {
                 let id = self.server.connected.get(&session);
@@ -105,6 +108,9 @@ impl Hub {
                     };
                     if is_over_limit(&outcome) {
                         self.server.log_rejection(client.peer, describe_limit(limit));
+                    }
+                    if let Outcome::Rejected(code) = outcome {
+                        self.server.note_error(client, code);
                     }
                     self.server.complete(client, zxid, outcome, now);
                     delivery.deferred.extend(client.has_read_due().then_some(id));
@@ -139,12 +145,20 @@ impl Hub {
         Vec::new()
     }
 
-    pub(crate) fn notify(&mut self, change: ChangeKind, path: &str, zxid: i64, acl: &[Acl]) {
+    pub(crate) fn notify(&mut self, change: ChangeKind, path: &str, zxid: i64, readers: Readers<'_>) {
         let audience = self.server.audience(path, zxid);
-        self.notify_only(audience, change, path, zxid, acl);
+        self.notify_only(audience, change, path, zxid, readers);
     }
 
-    pub(super) fn notify_only(&mut self, audience: Audience, change: ChangeKind, path: &str, zxid: i64, acl: &[Acl]) {
+    pub(super) fn notify_only(
+        &mut self,
+        audience: Audience,
+        change: ChangeKind,
+        path: &str,
+        zxid: i64,
+        readers: Readers<'_>,
+    ) {
+        let (acl, owner) = readers;
         let kind = match change {
             ChangeKind::Created => EventKind::Created,
             ChangeKind::Deleted => EventKind::Deleted,
@@ -162,6 +176,7 @@ impl Hub {
         for id in watchers {
             if let Some(client) = self.clients.get_mut(&id)
                 && client.credentials.allows(acl, Acl::READ)
+                && self.server.may_read(client, path, |_| owner)
             {
                 if client.fresh_events == 0 {
                     client.wake.notify_one();

@@ -7,10 +7,10 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
-use seams::{BoxStream, Listener, Seams};
+use seams::{BoxStream, Listener, Seams, Subject};
 use tokio::sync::{Notify, mpsc, oneshot};
 use tokio::time::{Instant, MissedTickBehavior};
-use zookeeper_tree::{Announce, Code, Command, Effect, Import, Outcome, Tree};
+use zookeeper_tree::{Announce, Code, Command, Effect, Grants, Import, Outcome, Tenant, Tree};
 
 use super::client::ClientId;
 use super::connection::Connection;
@@ -96,6 +96,7 @@ struct Shared {
 struct Orders {
     leader: Option<(Option<Announce>, bool)>,
     members: Option<Members>,
+    grants: Option<Grants>,
     relay: Option<Option<Arc<crate::tree::Tree>>>,
     route: Option<mpsc::Sender<Bytes>>,
     imports: Vec<(Command, oneshot::Sender<Outcome>)>,
@@ -209,6 +210,7 @@ impl Store {
         if let Some(leader) = orders.leader {
             (server.leader, server.leads) = leader;
         }
+        server.grants = orders.grants.or(server.grants.take());
         if let Some(members) = orders.members {
             server.members = members;
         }
@@ -229,6 +231,11 @@ impl Store {
     /// Sets the leader that the clients of [`Store::accept_relayed`] see. `None` disconnects them.
     pub fn set_relay(&self, relay: Option<Arc<crate::tree::Tree>>) {
         self.order(|orders| orders.relay = Some(relay));
+    }
+
+    /// From the first call on, trees belong to the identities that create them.
+    pub fn set_grants(&self, grants: Grants) {
+        self.order(|orders| orders.grants = Some(grants));
     }
 
     /// Sets what `mntr` reports of the other masters.
@@ -300,25 +307,25 @@ impl Store {
         }
     }
 
-    /// Serves the connections of a port, until the future is dropped.
-    pub async fn listen(self, mut listener: Box<dyn Listener>) {
+    /// Serves the connections of a port, until the future is dropped. `identify` reads a client's certificate.
+    pub async fn listen(self, mut listener: Box<dyn Listener>, identify: fn(Subject) -> Option<Tenant>) {
         loop {
             let (stream, peer) = crate::socket::accept(&mut *listener).await;
-            self.accept(stream, peer);
+            self.accept(stream, peer, listener.take_subject().and_then(identify));
         }
     }
 
     /// Serves a connection on the current runtime.
-    pub fn accept(&self, stream: BoxStream, peer: SocketAddr) {
-        self.serve(stream, peer, false);
+    pub fn accept(&self, stream: BoxStream, peer: SocketAddr, tenant: Option<Tenant>) {
+        self.serve(stream, peer, tenant, false);
     }
 
     /// The same for a client of a relay.
-    pub fn accept_relayed(&self, stream: BoxStream, peer: SocketAddr) {
-        self.serve(stream, peer, true);
+    pub fn accept_relayed(&self, stream: BoxStream, peer: SocketAddr, tenant: Option<Tenant>) {
+        self.serve(stream, peer, tenant, true);
     }
 
-    fn serve(&self, stream: BoxStream, peer: SocketAddr, is_relayed: bool) {
+    fn serve(&self, stream: BoxStream, peer: SocketAddr, tenant: Option<Tenant>, is_relayed: bool) {
         let mut hub = self.hub();
         self.take_orders(&mut hub);
         if hub.clients.len() >= self.0.connections_max {
@@ -328,7 +335,9 @@ impl Store {
         }
         let wake = Arc::new(Notify::new());
         let id = hub.add(peer, wake.clone());
-        hub.clients.entry(id).and_modify(|it| it.is_relayed = is_relayed);
+        hub.clients
+            .entry(id)
+            .and_modify(|it| (it.is_relayed, it.tenant) = (is_relayed, tenant));
         drop(hub);
         let connection = Connection {
             store: self.clone(),

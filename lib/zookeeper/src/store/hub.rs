@@ -58,6 +58,8 @@ pub(crate) struct Server {
     /// Set if it serves only leader detection.
     pub(crate) read_only: Option<super::read_only::ReadOnly>,
     pub(crate) relay: Option<super::relay::RelayNode>,
+    /// `None` while the cluster does not record owners.
+    pub(crate) grants: Option<zookeeper_tree::Grants>,
     pub(crate) logged: RecurringBy<(IpAddr, &'static str)>,
 }
 
@@ -82,6 +84,7 @@ impl Hub {
             is_announcing: false,
             read_only: None,
             relay: None,
+            grants: None,
             logged: RecurringBy::default(),
             settings,
             seams,

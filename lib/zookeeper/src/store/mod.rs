@@ -13,6 +13,7 @@
 //! | `expiry.rs` | session timeouts |
 //! | `watches.rs`, `pace.rs`, `monitoring.rs` | watches; rate limits; metrics and four-letter words |
 //! | `relay.rs` | the leader's node as a relay's clients see it |
+//! | `tenants.rs` | whose trees a client may use |
 //! | `read_only.rs`, `statistics.rs` | the mode that serves only leader detection, without a log |
 
 mod client;
@@ -34,6 +35,7 @@ mod relay;
 mod requests;
 mod settings;
 pub(crate) mod statistics;
+mod tenants;
 #[cfg(test)]
 mod tests;
 mod watches;

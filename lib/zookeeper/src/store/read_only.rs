@@ -86,9 +86,9 @@ impl Hub {
         match (former, tree) {
             (Some(old), Some(new)) if old.zxid() != new.zxid() => {
                 let acl = [Acl::world(Acl::READ)];
-                self.notify(ChangeKind::Deleted, old.leader_path(), -1, &acl);
-                self.notify(ChangeKind::Created, new.leader_path(), -1, &acl);
-                self.notify(ChangeKind::Children, new.directory(), -1, &acl);
+                self.notify(ChangeKind::Deleted, old.leader_path(), -1, (&acl, None));
+                self.notify(ChangeKind::Created, new.leader_path(), -1, (&acl, None));
+                self.notify(ChangeKind::Children, new.directory(), -1, (&acl, None));
             }
             (Some(_), None) => {
                 for client in self.clients.values_mut().filter(|it| it.attachment().is_some()) {

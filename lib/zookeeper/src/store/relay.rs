@@ -66,7 +66,7 @@ impl Hub {
             (ChangeKind::Created, tree.leader_path()),
             (ChangeKind::Children, tree.directory()),
         ]) {
-            self.notify_only(Audience::Relayed, change, path, -1, &[Acl::world(Acl::READ)]);
+            self.notify_only(Audience::Relayed, change, path, -1, (&[Acl::world(Acl::READ)], None));
         }
         self.server.relay = Some(RelayNode {
             nodes: tree.nodes().1,
@@ -89,6 +89,9 @@ impl Server {
     }
 
     pub(super) fn access(&self, client: &Client, path: &str, permissions: i32) -> Result<&Node, Code> {
+        if !self.may_read(client, path, |top| self.tree.owner(top)) {
+            return Err(Code::NO_AUTH);
+        }
         self.tree_for(client, path)
             .access(path, &client.credentials, permissions)
     }

@@ -202,6 +202,12 @@ impl Server {
     ) -> Result<(), &'static str> {
         let who = || client.credentials.clone();
         let (operations, command, kind) = match request {
+            Request::Write(operation) if let Some(writer) = self.writer(client, std::slice::from_ref(&operation)) => {
+                (1, Command::WriteAs(attachment, writer, operation), PendingKind::Write)
+            }
+            Request::Multi(all) if let Some(writer) = self.writer(client, &all) => {
+                (all.len(), Command::MultiAs(attachment, writer, all), PendingKind::Write)
+            }
             Request::Write(operation) => (1, Command::Write(attachment, who(), operation), PendingKind::Write),
             Request::Multi(all) => (all.len(), Command::Multi(attachment, who(), all), PendingKind::Write),
             Request::Sync { path } if ZkBug::LocalSync.is_injected() => {
@@ -257,7 +263,10 @@ impl Server {
 
     fn answer(&mut self, client: &mut Client, (xid, bytes): (i32, usize), request: &Request, now: Instant) {
         let before = client.output.len();
-        let response = self.read(client, request).unwrap_or_else(Response::Error);
+        let response = self
+            .read(client, request)
+            .inspect_err(|code| self.note_error(client, *code));
+        let response = response.unwrap_or_else(Response::Error);
         client.respond(xid, self.tree.zxid(), &response);
         if let Response::Error(Code::AUTH_FAILED | Code::UNIMPLEMENTED) = response {
             self.close(client);

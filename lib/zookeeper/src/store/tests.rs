@@ -88,7 +88,7 @@ impl Ensemble {
 
     async fn connect(&self, server: usize) -> Client {
         let (mut stream, far) = tokio::io::duplex(1 << 20);
-        self.stores[server].accept(Box::new(far), ([10, 0, 0, 1], 1).into());
+        self.stores[server].accept(Box::new(far), ([10, 0, 0, 1], 1).into(), None);
         let mut out = BytesMut::new();
         let timeout_ms = TIMEOUT.as_millis() as i32;
         ConnectRequest {

@@ -1,6 +1,6 @@
 //! The directory of identities, and where it meets agents and frameworks.
 
-use enrollment::{Cause, Change, Directory, Role};
+use enrollment::{Cause, Change, Directory, Record, Role};
 use proto::v1::FrameworkInfo;
 
 use super::Registry;
@@ -18,6 +18,12 @@ impl Registry {
     pub(super) fn update_enrollment(&mut self, change: &Change, now: Timestamp) {
         for record in self.enrollment.plan(change, now.0).unwrap_or_default() {
             if change.removes() {
+                // Otherwise nothing could take a tree from a framework that has claimed it by mistake.
+                if let Record::Privilege(principal, privilege) = &record
+                    && let Some(path) = privilege.strip_prefix(enrollment::ZNODE)
+                {
+                    self.zookeeper.disown(path, principal);
+                }
                 self.enrollment.remove(&record);
             } else {
                 self.enrollment.insert(record);

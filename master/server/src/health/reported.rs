@@ -52,6 +52,10 @@ fn warnings(context: &Context, rights: &Rights) -> Vec<Finding> {
     all.add(Topic::NoOffers, starvation::warnings(context, rights));
     all.add(Topic::FrameworkAway, context.rejected_subscriptions.warnings(rights));
     all.add(Topic::FrameworkIdentity, mistakes::warnings(context, rights));
+    for (topic, warning) in context.authentication.identities.survey.warnings(context, rights) {
+        all.add(topic, [warning]);
+    }
+    all.add(Topic::Isolation, config.local_clients().and_then(|it| it.warning()));
     all.add(Topic::Load, context.overload.usage.warnings(registry, rights));
     all.add(Topic::SettingsDiffer, agreement::warnings(context));
     all.add(Topic::TwoClusters, context.log.other_cluster());

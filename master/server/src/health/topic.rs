@@ -69,6 +69,7 @@ topics! {
     UnlimitedMemory = "agents-cannot-limit-memory",
     Migration = "a-migration-is-not-finished",
     Joining = "a-master-does-not-finish-joining",
+    Isolation = "frameworks-are-not-isolated",
 }
 
 impl Topic {

@@ -132,7 +132,11 @@ impl Edge {
             && matches!(route.realm(), Some(Realm::Scheduler | Realm::Readonly))
             && route != Route::Page
         {
-            local.lend_to_request(&mut request);
+            local.lend_to_request(
+                &self.context,
+                &mut request,
+                matches!(route.realm(), Some(Realm::Scheduler)),
+            );
         }
         // Before anything else, on followers too: who does not prove his principal reaches nothing.
         let config = &self.context.config;

@@ -259,6 +259,7 @@ impl Drop for Leadership {
         self.context.service.agent_warnings.store(Arc::default());
         self.context.service.agent_settings.store(Arc::default());
         self.context.service.unlimited_agents.store(Arc::default());
+        self.context.service.unisolated_agents.store(Arc::default());
         self.context.starved_frameworks.store(Arc::default());
         // Whoever leads next keeps its own connections; messages already queued are still sent.
         for address in self.messenger().linked_addresses() {

@@ -41,7 +41,8 @@ impl Delegate for ToStore {
         let Some(store) = &self.store else { return Some(stream) };
         match self.policy.access(peer) {
             PlainAccess::AsConfigured if !self.serves_all => return Some(stream),
-            PlainAccess::AsConfigured | PlainAccess::Local => store.accept_relayed(stream, peer),
+            PlainAccess::AsConfigured => store.accept_relayed(stream, peer, None),
+            PlainAccess::Local(tenant) => store.accept_relayed(stream, peer, Some(tenant)),
             PlainAccess::Closed => {}
         }
         None
@@ -64,7 +65,7 @@ impl DetectionPort {
         let serving = watch::Sender::new(Serving::default());
         let delegate = ToStore {
             store: store.clone(),
-            policy: PlainPolicy::new(config),
+            policy: PlainPolicy::new(config, port),
             serves_all: config.relay.as_ref().is_some_and(|it| it.serves_store),
         };
         let starting = Server::start_with_delegate(

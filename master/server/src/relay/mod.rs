@@ -20,6 +20,7 @@ mod local;
 mod machine;
 mod offers;
 mod session;
+mod tasks;
 mod updates;
 pub(crate) mod upstream;
 
@@ -44,6 +45,7 @@ pub(crate) use self::frames::{Attempt, KnownTask, OfferSource, Rank};
 pub(crate) use self::http::{keeps_client, user_agent};
 pub use self::local::LocalClients;
 pub(crate) use self::local::{PlainAccess, PlainPolicy};
+pub use self::tasks::relay_recognizes_tasks;
 use crate::actor::{self, Context};
 use crate::config::{ConfigError, MasterConfig};
 use crate::master::StartError;

@@ -18,6 +18,7 @@ use tokio::time::Instant;
 use zookeeper_server::{Members, Settings, Store};
 use zookeeper_tree::{Announce, Tree};
 
+use super::tenants;
 use crate::actor::Context;
 use crate::config::{ConfigError, MasterConfig};
 use crate::master::StartError;
@@ -59,7 +60,8 @@ impl Delegate for PlainPort {
             PlainAccess::Closed => {}
             PlainAccess::AsConfigured if self.restriction.is_some() => return Some(stream),
             _ if self.is_unsupported.load(Ordering::Relaxed) => return Some(stream),
-            PlainAccess::AsConfigured | PlainAccess::Local => self.store.accept(stream, peer),
+            PlainAccess::AsConfigured => self.store.accept(stream, peer, None),
+            PlainAccess::Local(tenant) => self.store.accept(stream, peer, Some(tenant)),
         }
         None
     }
@@ -105,11 +107,11 @@ impl StoreService {
             let bound = runtime.spawn(async move { network.listen(address).await }).await;
             let listener = bound.map_err(std::io::Error::other).flatten();
             let listener = listener.map_err(|source| StartError::Listen { address, source })?;
-            tasks.spawn_on(store.clone().listen(listener), &runtime);
+            tasks.spawn_on(store.clone().listen(listener, tenants::of_certificate), &runtime);
         }
         let plain_port = Arc::new(PlainPort {
             store: store.clone(),
-            policy: PlainPolicy::new(config),
+            policy: PlainPolicy::new(config, detection.port),
             restriction,
             is_unsupported: false.into(),
         });
@@ -184,6 +186,9 @@ impl StoreService {
                 path: tree.leader_path().to_owned(),
                 data: tree.leader_data().clone(),
             });
+        if let Some(grants) = tenants::grants(registry) {
+            self.store.set_grants(grants);
+        }
         self.store.set_leader(leader, serving.leads);
         if serving.tree.is_some() {
             self.first_leader.get_or_insert_with(Instant::now);

@@ -61,6 +61,8 @@ pub(crate) struct Service {
     pub(crate) agent_settings: ArcSwap<Reasons>,
     /// The same for those that cannot limit memory.
     pub(crate) unlimited_agents: ArcSwap<Reasons>,
+    /// Why agents cannot keep the tasks of frameworks apart.
+    pub(crate) unisolated_agents: ArcSwap<Reasons>,
     /// While this master leads: the agents and frameworks that cannot get in.
     pub(crate) excluded: ArcSwap<crate::leadership::agents::unregistered::Excluded>,
     /// Set when this master has to exit, with the reason.
@@ -79,6 +81,7 @@ impl Service {
             agent_warnings: ArcSwap::default(),
             agent_settings: ArcSwap::default(),
             unlimited_agents: ArcSwap::default(),
+            unisolated_agents: ArcSwap::default(),
             excluded: ArcSwap::default(),
             failure: SetOnce::new(),
             has_progressed: AtomicBool::new(true),

@@ -9,6 +9,9 @@ use proto::v1::master::response::{get_agents, get_frameworks};
 
 /// The `view_*` entries of the ACLs, applied to the master's own types.
 pub(crate) trait Visible {
+    /// Whether the caller may do this to what runs as `user` in this framework.
+    fn allows_in(&self, framework: &Framework, action: Action, user: &str) -> bool;
+
     fn sees_framework(&self, framework: &Framework) -> bool;
 
     /// Whether the tasks of this user are shown; never in a hidden framework.
@@ -31,20 +34,28 @@ pub(crate) trait Visible {
 }
 
 impl Visible for Rights {
+    fn allows_in(&self, framework: &Framework, action: Action, user: &str) -> bool {
+        self.allows_of(action, user, framework.info.principal.as_deref())
+    }
+
     fn sees_framework(&self, framework: &Framework) -> bool {
-        self.allows(Action::ViewFrameworks, Some(&framework.info.user))
+        self.allows_in(framework, Action::ViewFrameworks, &framework.info.user)
     }
 
     fn sees_tasks_of(&self, framework: &Framework, user: impl FnOnce() -> TaskUser) -> bool {
         let sees_user = || {
             let own = user().name();
-            self.allows(Action::ViewTasks, Some(own.as_ref().unwrap_or(&framework.info.user)))
+            self.allows_in(
+                framework,
+                Action::ViewTasks,
+                own.as_ref().unwrap_or(&framework.info.user),
+            )
         };
         self.sees_framework(framework) && (self.allows_all(Action::ViewTasks) || sees_user())
     }
 
     fn sees_executor(&self, framework: &Framework, executor: &Executor) -> bool {
-        let sees_user = |info| self.allows(Action::ViewExecutors, Some(executor_user(&info, &framework.info)));
+        let sees_user = |info| self.allows_in(framework, Action::ViewExecutors, executor_user(&info, &framework.info));
         self.sees_framework(framework)
             && (self.allows_all(Action::ViewExecutors) || executor.info.decode().is_ok_and(sees_user))
     }

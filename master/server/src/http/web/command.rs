@@ -14,6 +14,7 @@ use super::agent_client::AgentClient;
 use super::query::Query;
 use super::scene::agent_address;
 use super::{Web, tasks};
+use crate::http::shared::visible::Visible;
 
 /// Of the response to GET_EXECUTORS.
 const EXECUTORS_BYTES_MAX: usize = 4 << 20;
@@ -29,8 +30,8 @@ pub(super) async fn find(
     let executor = tasks::executor(registry, task);
     let user = tasks::container_user(framework, task, executor.as_ref());
     // Commands often contain passwords, and `view_tasks` alone does not reveal them in any API.
-    if !(query.rights.allows(Action::ViewExecutors, Some(&user))
-        && query.rights.allows(Action::AccessSandboxes, Some(&user)))
+    if !(query.rights.allows_in(framework, Action::ViewExecutors, &user)
+        && query.rights.allows_in(framework, Action::AccessSandboxes, &user))
     {
         return None;
     }

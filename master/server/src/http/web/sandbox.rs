@@ -15,6 +15,7 @@ use super::query::Query;
 use super::scene::agent_address;
 use super::{Web, refusal, tasks};
 use crate::actor::reply::Answer;
+use crate::http::shared::visible::Visible;
 
 /// Of the answer to LIST_FILES: some 40,000 entries.
 const LISTING_BYTES_MAX: usize = 8 << 20;
@@ -49,7 +50,7 @@ impl Sandbox {
         let (framework, task) = tasks::find(registry, query)?;
         let executor = tasks::executor(registry, task);
         let user = &tasks::container_user(framework, task, executor.as_ref());
-        if !query.rights.allows(Action::AccessSandboxes, Some(user)) {
+        if !query.rights.allows_in(framework, Action::AccessSandboxes, user) {
             return Err(refusal(
                 403,
                 format!("The master's ACLs do not let you read sandboxes of the user '{user}'."),

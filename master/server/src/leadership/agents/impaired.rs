@@ -38,6 +38,9 @@ struct Condition {
     /// Why it cannot limit the memory of tasks.
     #[prost(string, tag = "4")]
     unlimited_memory: String,
+    /// Why it cannot keep the tasks of frameworks apart.
+    #[prost(string, tag = "5")]
+    unisolated: String,
 }
 
 impl OfferHandler<'_> {
@@ -51,14 +54,17 @@ impl OfferHandler<'_> {
             warning,
             setting,
             unlimited_memory,
+            unisolated,
         } = prost::Message::decode(message.body.clone()).unwrap_or_default();
-        let [reason, warning, setting, unlimited_memory] = [reason, warning, setting, unlimited_memory]
-            .map(|it| (!it.is_empty()).then(|| printable(&it, REASON_CHARS_MAX)));
+        let [reason, warning, setting, unlimited_memory, unisolated] =
+            [reason, warning, setting, unlimited_memory, unisolated]
+                .map(|it| (!it.is_empty()).then(|| printable(&it, REASON_CHARS_MAX)));
         let service = &self.context.service;
         for (warnings, warning) in [
             (&service.agent_warnings, warning),
             (&service.agent_settings, setting),
             (&service.unlimited_agents, unlimited_memory),
+            (&service.unisolated_agents, unisolated),
         ] {
             if warning.is_none() || warnings.load().len() < WARNINGS_MAX {
                 set(warnings, &agent_id, warning.as_deref());
@@ -85,6 +91,7 @@ impl OfferHandler<'_> {
         set(&self.context.service.agent_warnings, agent_id, None);
         set(&self.context.service.agent_settings, agent_id, None);
         set(&self.context.service.unlimited_agents, agent_id, None);
+        set(&self.context.service.unisolated_agents, agent_id, None);
     }
 }
 

@@ -36,7 +36,10 @@ impl LaunchHandler<'_> {
         let mut requested = Vec::new();
         let mut executors = Executors::default();
         for mut task in tasks {
-            let admitted = validate::launch_format(&task).and_then(|()| self.authorizer().authorize_task(pool, &task));
+            let of_executor = task.executor.iter().flat_map(|it| &it.resources);
+            let admitted = validate::launch_format(&task)
+                .and_then(|()| self.authorizer().authorize_task(pool, &task))
+                .and_then(|()| self.check_volumes(pool, Reason::TaskInvalid, of_executor.chain(&task.resources)));
             complete_task(&mut task, &pool.framework_id, &pool.role);
             infer_health_check_type(&mut task);
             if let Some(executor) = &task.executor {
@@ -107,13 +110,42 @@ impl LaunchHandler<'_> {
         }
     }
 
+    /// Errors: Apache's agent would run the task without one of these volumes (`filesystem/linux.cpp`, `update`).
+    fn check_volumes<'r>(
+        &self,
+        pool: &Pool,
+        reason: Reason,
+        resources: impl Iterator<Item = &'r v1::Resource>,
+    ) -> Result<(), validate::Refusal> {
+        let persistent = resources.filter_map(|it| it.disk.as_ref().filter(|it| it.persistence.is_some()));
+        let mut paths = persistent.filter_map(|it| Some(&it.volume.as_ref()?.container_path));
+        let is_apache = || {
+            self.registry
+                .agent(&pool.agent_id)
+                .is_some_and(|it| !it.deduplicates_launches)
+        };
+        match paths.find(|path| path.contains('/')).filter(|_| is_apache()) {
+            Some(path) => Err(validate::Refusal {
+                reason,
+                message: format!(
+                    "Apache's agent cannot attach a persistent volume at '{path}': use a path without '/'"
+                ),
+            }),
+            None => Ok(()),
+        }
+    }
+
     pub(crate) fn launch_group(&mut self, pool: &mut Pool, group: operation::LaunchGroup) {
         let operation::LaunchGroup {
             mut executor,
             mut task_group,
         } = group;
         let admitted = validate::launch_group_format(&executor, &task_group)
-            .and_then(|()| self.authorizer().authorize_group(pool, &executor, &task_group.tasks));
+            .and_then(|()| self.authorizer().authorize_group(pool, &executor, &task_group.tasks))
+            .and_then(|()| {
+                let of_tasks = task_group.tasks.iter().flat_map(|it| &it.resources);
+                self.check_volumes(pool, Reason::TaskGroupInvalid, of_tasks.chain(&executor.resources))
+            });
         allocate_to(&mut executor.resources, &pool.role);
         self.decrypt_running(pool, &executor);
         for task in &mut task_group.tasks {

@@ -8,12 +8,13 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use audit::Entry;
-use authorization::{Action, Rights, launch_users};
+use authorization::{Action, Launched, Rights, launch_users};
 use credentials::sessions::Standing;
 use libprocess::Upid;
 use master_core::allocator::framework_roles;
 use master_core::ids::FrameworkId;
 use master_core::validate::Refusal;
+use master_core::version::TENANTS;
 use proto::v1::offer::Operation;
 use proto::v1::scheduler::{Call, call};
 use proto::v1::task_status::Reason;
@@ -24,7 +25,7 @@ use super::authentication::driver_principal;
 use crate::leadership::handlers::Authorizer;
 use crate::leadership::offers::accept::Pool;
 use crate::security::audited;
-use crate::security::identities::mistakes;
+use crate::security::identities::{isolation, mistakes};
 
 impl Authorizer<'_> {
     fn rights(&self, pool: &Pool, framework: &FrameworkInfo) -> Rights {
@@ -158,13 +159,29 @@ impl Authorizer<'_> {
             .iter()
             .rev()
             .find_map(|task| Some((&task.task_id.value, refused_user(task)?)));
+        let is_member = call == "LAUNCH_GROUP";
+        let launched = tasks.iter().map(|task| Launched::task(task, is_member));
+        let lacking = self.lacking(framework, &rights, launched.chain(executor.map(Launched::executor)));
         for task in tasks {
-            self.audit(framework, pool.peer, call, refused.is_none(), || {
-                let user = refused_user(task).or(launch_users(task, executor, framework).next());
-                json!({"task_id": task.task_id.value, "agent_id": pool.agent_id.as_str(), "user": user})
-            });
+            self.audit(
+                framework,
+                pool.peer,
+                call,
+                refused.is_none() && lacking.is_none(),
+                || {
+                    let user = refused_user(task).or(launch_users(task, executor, framework).next());
+                    json!({"task_id": task.task_id.value, "agent_id": pool.agent_id.as_str(), "user": user})
+                },
+            );
         }
-        let (task_id, user) = refused?;
+        let Some((task_id, user)) = refused else {
+            let task_id = &tasks.last()?.task_id.value;
+            let what = format!(
+                "launch task {task_id} of framework {} with {}",
+                pool.framework_id, lacking?
+            );
+            return Some((task_id, what));
+        };
         let what = format!(
             "launch task {task_id} of framework {} under user '{user}'{}",
             pool.framework_id,
@@ -177,12 +194,40 @@ impl Authorizer<'_> {
         Some((task_id, what))
     }
 
+    /// The privileges that the framework lacks, with the remedy. An identity needs none until the cluster can store its grants.
+    fn lacking<'t>(
+        &self,
+        framework: &FrameworkInfo,
+        rights: &Rights,
+        launched: impl Iterator<Item = Launched<'t>>,
+    ) -> Option<String> {
+        let (registry, principal) = (self.registry, framework.principal());
+        let is_enforced = registry.has(TENANTS) || registry.enrollment().framework(principal).is_none();
+        if !(is_enforced && isolation::is_restricted(self.context, rights)) {
+            return None;
+        }
+        let lacking = isolation::lacking(registry, principal, &Vec::from_iter(launched));
+        (!lacking.is_empty()).then(|| isolation::advice(registry, principal, lacking))
+    }
+
     /// Any other operation of an ACCEPT, its resources upgraded. Errors: the message of its OPERATION_ERROR.
     pub(crate) fn authorize_operation(&self, pool: &Pool, operation: &Operation) -> Result<(), String> {
         let Some(framework) = self.watched(&pool.framework_id) else {
             return Ok(());
         };
-        let refused = self.rights(pool, framework).refused_demand(operation);
+        let rights = self.rights(pool, framework);
+        let grown = operation.grow_volume.iter().map(|it| &it.volume);
+        let resized = grown.chain(operation.shrink_volume.iter().map(|it| &it.volume));
+        let resized = resized.map(|volume| Launched {
+            resources: std::slice::from_ref(volume),
+            ..Launched::default()
+        });
+        let refused = match rights.refused_demand(operation) {
+            Some(demand) => Some(demand.to_string()),
+            None => self
+                .lacking(framework, &rights, resized)
+                .map(|it| format!("resize {it}")),
+        };
         let object = || audited::operation(&pool.agent_id, operation);
         self.audit(
             framework,

@@ -115,7 +115,7 @@ impl<'a> Messenger<'a> {
         let open = |task| keys.open(&launch.framework_id, task);
         let circumstances = Circumstances {
             launched_at: launched_at.filter(|_| agent.deduplicates_launches),
-            framework: info_for_agents(self.registry, &framework.info),
+            framework: info_for_agents(self.context, self.registry, &framework.info),
             pid: self.pid_for_agents(&launch.framework_id),
             version: agent.resource_version,
             providers: self.registry.providers(&agent.id).to_vec(),
@@ -202,7 +202,7 @@ impl<'a> Messenger<'a> {
             framework_id: framework_id.to_proto(),
             pid: Some(self.pid_for_agents(framework_id)),
             framework_info: Some(
-                info_for_agents(self.registry, &framework.info)
+                info_for_agents(self.context, self.registry, &framework.info)
                     .message()
                     .as_ref()
                     .clone(),

@@ -81,7 +81,7 @@ pub(crate) fn warnings(context: &Context, rights: &Rights) -> Vec<String> {
             && !context
                 .rights(info.principal.as_deref(), true)
                 .allows(Action::RunTasks, Some(user));
-        (is_stuck && rights.allows(Action::ViewFrameworks, Some(&info.user))).then(|| {
+        (is_stuck && rights.allows_of(Action::ViewFrameworks, &info.user, info.principal.as_deref())).then(|| {
             format!(
                 "framework {} may not run tasks as its user '{}'{advice}",
                 printable(&info.name, NAME_CHARS_MAX),

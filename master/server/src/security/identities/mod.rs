@@ -2,6 +2,7 @@
 //!
 //! `http/operator/identities/` has the calls that change them, and `docs/internals/enrollment.md` the design.
 
+pub(crate) mod isolation;
 pub(crate) mod mistakes;
 mod permissions;
 pub(crate) mod rotation;
@@ -13,7 +14,9 @@ use std::sync::Arc;
 use arc_swap::{ArcSwap, ArcSwapOption};
 use authorization::Acls;
 use credentials::Credential;
-use enrollment::{Authority, Change, Denial, Directory, EXECUTOR_TOKENS_LABEL, Role, Secrets};
+use enrollment::{
+    Authority, Change, Denial, Directory, EXECUTOR_TOKENS_LABEL, ISOLATION_LABEL, RESTRICTED, Role, Secrets,
+};
 use libprocess::Upid;
 use master_core::command::UpdateEnrollment;
 use master_core::registry::AgentRecord;
@@ -44,6 +47,7 @@ pub(crate) struct Identities {
     /// The last authority that was decrypted.
     opened: ArcSwapOption<(Arc<Authority>, Arc<Secrets>)>,
     permissions: permissions::Cache,
+    pub(crate) survey: isolation::Survey,
     pub(crate) rotation: rotation::Progress,
 }
 
@@ -60,6 +64,7 @@ impl Identities {
             keys,
             opened: ArcSwapOption::empty(),
             permissions: Default::default(),
+            survey: Default::default(),
             rotation: Default::default(),
         }
     }
@@ -147,7 +152,7 @@ impl Identities {
                 is_issued.then(|| self.permissions.get(&published.registry, file, identity))
             }
             _ => (is_issued || !is_in_file())
-                .then(|| Arc::new(Acls::with_defaults(None, principal, |_| Some(Vec::new())))),
+                .then(|| Arc::new(Acls::with_defaults(None, principal, false, |_| Some(Vec::new())))),
         }
     }
 
@@ -189,16 +194,29 @@ pub(crate) fn grant(context: &Context, header: &str, address: &str) -> Result<Op
     )))
 }
 
-/// A framework's information as agents get it: with the exemption of its executors, if it has one.
-pub(crate) fn info_for_agents(registry: &Registry, info: &Decoded<FrameworkInfo>) -> Decoded<FrameworkInfo> {
-    if !registry.enrollment().is_exempt(info.principal()) {
-        return info.clone();
-    }
-    let mut info = FrameworkInfo::clone(info);
-    info.labels.get_or_insert_default().labels.push(Label {
-        key: EXECUTOR_TOKENS_LABEL.to_owned(),
-        value: Some(false.to_string()),
+/// A framework's information as agents get it: with its isolation, and the exemption of its executors if it has one.
+pub(crate) fn info_for_agents(
+    context: &Context,
+    registry: &Registry,
+    info: &Decoded<FrameworkInfo>,
+) -> Decoded<FrameworkInfo> {
+    let directory = registry.enrollment();
+    // A launch may be sent again before its scheduler has proved its password to this leader.
+    let isolation = match isolation::is_restricted(context, &context.rights(info.principal.as_deref(), true)) {
+        true => RESTRICTED,
+        false if directory.authority().is_ok() => "trusted",
+        false => return info.clone(),
+    };
+    let exemption = directory
+        .is_exempt(info.principal())
+        .then_some((EXECUTOR_TOKENS_LABEL, "false"));
+    let labels = exemption.into_iter().chain([(ISOLATION_LABEL, isolation)]);
+    let labels = labels.map(|(key, value)| Label {
+        key: key.to_owned(),
+        value: Some(value.to_owned()),
     });
+    let mut info = FrameworkInfo::clone(info);
+    info.labels.get_or_insert_default().labels.extend(labels);
     Decoded::new(info)
 }
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 
-use authorization::{Acls, Action};
+use authorization::{Acls, Action, SANDBOXES};
 use enrollment::{Identity, Role};
 use master_core::Registry;
 
@@ -11,6 +11,7 @@ const CACHED_MAX: usize = 1024;
 
 struct Entry {
     role: Role,
+    reads_all: bool,
     file: Option<Arc<Acls>>,
     rules: Arc<Acls>,
 }
@@ -22,17 +23,24 @@ pub(super) struct Cache(Mutex<BTreeMap<String, Entry>>);
 impl Cache {
     pub(super) fn get(&self, registry: &Registry, file: Option<&Arc<Acls>>, identity: &Identity) -> Arc<Acls> {
         let Identity { principal, role, .. } = identity;
+        let reads_all = registry.enrollment().privileges_of(principal).any(|it| it == SANDBOXES);
+        let is_own = matches!(role, Role::Framework { .. }) && !reads_all;
         let build = || {
-            Arc::new(Acls::with_defaults(file.map(Arc::as_ref), principal, |action| {
-                allowed(registry, identity, action)
-            }))
+            Arc::new(Acls::with_defaults(
+                file.map(Arc::as_ref),
+                principal,
+                is_own,
+                |action| allowed(registry, identity, reads_all, action),
+            ))
         };
         // Agents are many, and a manager's rules depend on the registry.
         if role.is_service() {
             return build();
         }
         let mut entries = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let is_current = |it: &&Entry| it.role == *role && it.file.as_ref().map(Arc::as_ptr) == file.map(Arc::as_ptr);
+        let is_current = |it: &&Entry| {
+            (&it.role, it.reads_all) == (role, reads_all) && it.file.as_ref().map(Arc::as_ptr) == file.map(Arc::as_ptr)
+        };
         if let Some(entry) = entries.get(principal).filter(is_current) {
             return entry.rules.clone();
         }
@@ -44,6 +52,7 @@ impl Cache {
             principal.clone(),
             Entry {
                 role: role.clone(),
+                reads_all,
                 file: file.cloned(),
                 rules: rules.clone(),
             },
@@ -53,7 +62,7 @@ impl Cache {
 }
 
 /// The objects; `None` for all.
-fn allowed(registry: &Registry, identity: &Identity, action: Action) -> Option<Vec<String>> {
+fn allowed(registry: &Registry, identity: &Identity, reads_all: bool, action: Action) -> Option<Vec<String>> {
     use Action::*;
     let only = |object: &str| Some(vec![object.to_owned()]);
     match (&identity.role, action) {
@@ -87,6 +96,7 @@ fn allowed(registry: &Registry, identity: &Identity, action: Action) -> Option<V
                 .flat_map(|role| [role.clone(), format!("{role}/%")])
                 .collect(),
         ),
+        (Role::Framework { .. }, ViewFrameworks | ViewTasks | ViewExecutors | AccessSandboxes) if reads_all => None,
         (Role::Framework { users, .. }, RunTasks | ViewFrameworks | ViewTasks | ViewExecutors | AccessSandboxes) => {
             Some(users.clone())
         }

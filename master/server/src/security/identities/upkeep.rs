@@ -97,7 +97,7 @@ async fn maintain_once(context: &Context, rounds: &mut Rounds) -> Result<(), Fai
     Ok(())
 }
 
-/// Removes the exemptions and handovers that have served their purpose. There are none before their cluster version.
+/// Removes the exemptions, privileges and handovers that have served their purpose. There are none before their cluster version.
 pub(crate) async fn withdraw_stale_concessions(context: &Context) -> Result<(), Failure> {
     let (published, now) = (context.published.load_full(), context.seams.clock.now_micros());
     let is_pending = |id: &str, principal: &str| {

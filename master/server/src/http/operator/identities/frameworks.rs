@@ -2,9 +2,10 @@
 
 use std::net::{IpAddr, Ipv4Addr};
 
-use enrollment::{Arrival, Change, Denial, FrameworkUpdate, Identity, Record, Role, Token};
+use authorization::parse_grant;
+use enrollment::{Arrival, Change, Denial, FrameworkUpdate, Identity, Record, Role, Token, ZNODE};
 use master_core::allocator::framework_roles;
-use master_core::version::FRAMEWORK_IDENTITIES;
+use master_core::version::{FRAMEWORK_IDENTITIES, TENANTS};
 use pages::text::printable;
 use seams::address::{driver_address, driver_name};
 use serde_json::json;
@@ -15,6 +16,8 @@ use crate::security::identities::mistakes::covers;
 use crate::security::identities::{Failure, address_of, commit, known_agents};
 
 const NAME_CHARS_MAX: usize = 100;
+/// Of one principal. Each launch is compared with all of them.
+const PRIVILEGES_MAX: usize = 1000;
 
 fn invalid(text: String) -> Failure {
     Denial::Invalid(text).into()
@@ -48,6 +51,7 @@ impl Handler<'_> {
                 false => Change::Concede(exemption),
             }
         }));
+        changes.extend(self.change_privileges(&principal, &update.grant, &update.withdraw)?);
         if let Some(id) = update.adopt {
             if self
                 .context
@@ -67,6 +71,42 @@ impl Handler<'_> {
             commit(self.context, change).await?;
         }
         Ok(())
+    }
+
+    fn change_privileges(&self, principal: &str, added: &[String], removed: &[String]) -> Result<Vec<Change>, Failure> {
+        let published = self.context.published.load();
+        let (directory, tree) = (published.registry.enrollment(), published.registry.zookeeper());
+        let parsed = |text: &String| {
+            self.require(TENANTS, "a grant")?;
+            let privilege = parse_grant(text).map_err(|error| invalid(format!("'{text}': {error}")))?;
+            match privilege.strip_prefix(ZNODE) {
+                Some(path) if tree.top_of(path) != Some(path) => {
+                    Err(invalid(format!("{path} is not a top-level znode")))
+                }
+                _ => Ok(privilege),
+            }
+        };
+        let record = |privilege| Record::Privilege(principal.to_owned(), privilege);
+        let mut changes = Vec::new();
+        for privilege in removed.iter().map(parsed) {
+            let privilege = privilege?;
+            let owner = privilege.strip_prefix(ZNODE).and_then(|path| tree.owner(path));
+            if owner == Some(principal) {
+                // Its withdrawal ends the ownership too.
+                changes.push(Change::Concede(record(privilege.clone())));
+            } else if !directory.privileges_of(principal).any(|it| it == privilege) {
+                return Err(invalid(format!(
+                    "{principal} has no grant {privilege}; see `mesoraft identities list`"
+                )));
+            }
+            changes.push(Change::Withdraw(vec![record(privilege)]));
+        }
+        let added = added.iter().map(parsed).collect::<Result<Vec<_>, _>>()?;
+        if directory.privileges_of(principal).count() + added.len() > PRIVILEGES_MAX + removed.len() {
+            return Err(invalid(format!("an identity can have at most {PRIVILEGES_MAX} grants")));
+        }
+        changes.extend(added.into_iter().map(record).map(Change::Concede));
+        Ok(changes)
     }
 
     /// Errors: a framework would be rejected after the next failover, and then lose its tasks.

@@ -25,7 +25,11 @@ impl Handler<'_> {
         }
         match call {
             Call::Identities => Ok(hide_viewers(list_identities(&directory))),
-            Call::Update(update) => self.update_framework(update).await.map(|()| Value::Null),
+            Call::Update(update) => {
+                // Tells the command that this release knows grants.
+                let confirmation = json!((!(update.grant.is_empty() && update.withdraw.is_empty())).then_some(true));
+                self.update_framework(update).await.map(|()| confirmation)
+            }
             Call::Tokens => Ok(hide_viewers(json!(Vec::from_iter(directory.tokens())))),
             Call::CreateToken(token) => {
                 audit.describe_change(
@@ -107,6 +111,9 @@ fn list_identities(directory: &Directory) -> Value {
         let mut entry = json!(identity);
         if identity.is_live() && directory.is_exempt(&identity.principal) {
             entry["executor_tokens"] = false.into();
+        }
+        if identity.is_live() {
+            entry["grants"] = directory.privileges_of(&identity.principal).collect();
         }
         entry
     };
