@@ -26,8 +26,8 @@ use libprocess::{Exited, Links, Message, Token};
 use metrics::Sample;
 use proto::v1::ContainerId;
 use proto::v1::executor::{Call, call};
-use recurring::{Recurring, RecurringBy};
 use seams::Seams;
+use seams::{Recurring, RecurringBy};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, sleep_until};
 

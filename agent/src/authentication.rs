@@ -6,7 +6,7 @@
 //!
 //! The exchange also tells the agent how to recognize the leader's messages. Its actor has a random name that only the leader is
 //! told, so the first reply is genuine. If that carries the agent's token, all of the leader's messages do. If not, the leader is
-//! Apache Mesos or an earlier release, and the reply shows the address that it sends from.
+//! Apache's, and the reply shows the address that it sends from.
 //!
 //! After a failover, a [ticket](credentials::tickets) of the former leader replaces the exchange.
 //!

@@ -6,8 +6,8 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use audit::AuditLog;
 use authorization::Acls;
+use authorization::audit::AuditLog;
 use credentials::{Credential, Credentials};
 use libprocess::Firewall;
 use proto::v1::{ContainerInfo, DomainInfo};
@@ -20,7 +20,6 @@ pub(crate) const MESOS_VERSION: &str = "1.12.0";
 
 /// Settings of one agent. Flag names are those of Mesos agents where they have one.
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub struct AgentConfig {
     /// `--master`: masters of the cluster as `host:port`, at least one; the others are learnt as far as they lead. Or one text, the
     /// `zk://` URL of the directory that names them.
@@ -131,7 +130,6 @@ pub struct AgentConfig {
 
 /// The name of an agent without `--hostname`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum DefaultHostname {
     /// The advertised address.
     #[default]

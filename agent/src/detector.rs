@@ -142,7 +142,7 @@ mod tests {
             .simulation_duration(Duration::from_secs(30))
             .build();
         simulation.client("host", async {
-            let (seams, listen) = (simulation::seams(1), "0.0.0.0:5050".parse()?);
+            let (seams, listen) = (sim_host::seams(1), "0.0.0.0:5050".parse()?);
             let _server = Server::start(seams.clone(), listen, Limits::default(), Arc::new(DistantLeader)).await?;
             let ((suspicion, suspicions), (found, mut leaders)) = (mpsc::channel(1), mpsc::channel(1));
             let finder = LeaderFinder::new(&"host:5050".parse()?, seams.clone()).for_links(1);

@@ -39,7 +39,6 @@ mod authentication;
 mod beneath;
 mod book;
 mod cgroup;
-mod compat;
 mod config;
 mod containers;
 mod decoding;
@@ -71,7 +70,6 @@ mod user;
 
 pub use agent::{Agent, AgentError};
 pub use book::check_container;
-pub use compat::*;
 pub use config::{AgentConfig, ConfigError, DefaultHostname};
 pub use containers::settings::ContainerSettings;
 #[cfg(any(test, feature = "fixture"))]

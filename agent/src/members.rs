@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use client::MasterList;
 use futures_util::future::BoxFuture;
-use recurring::RecurringBy;
+use seams::RecurringBy;
 use tokio::sync::{mpsc, oneshot};
 
 use crate::actor::Input;

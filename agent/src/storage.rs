@@ -27,7 +27,6 @@ const LOCK: &str = "storage.lock";
 
 /// The kind of an [`Item`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Kind {
     /// An unpacked image, which is unpacked again when a task needs it.
     Image,
@@ -39,7 +38,6 @@ pub enum Kind {
 
 /// A volume or an image.
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub struct Item {
     /// Which of them.
     pub kind: Kind,

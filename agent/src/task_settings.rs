@@ -10,7 +10,6 @@ use crate::config::ConfigError;
 
 /// Settings for all tasks of an agent. Names and defaults are those of the Apache Mesos flags.
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub struct TaskSettings {
     /// `--isolation=cgroups/cpu`: use cgroups v1 for CPU and process limits, even without [`crate::AgentConfig::cgroups_v1`].
     pub cgroups_v1_cpu: bool,

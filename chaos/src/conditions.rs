@@ -31,7 +31,6 @@ pub const QUEUEING: Duration = Duration::from_millis(53);
 /// Worst case of the network and the disks. Times of overlapping faults add up.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct Conditions {
     /// Round trip, including jitter, queueing and one retransmission.
     #[serde(skip_serializing_if = "is_default")]

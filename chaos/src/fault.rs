@@ -2,140 +2,213 @@
 //!
 //! Must never inject anything itself; the two harnesses do, each in its own way.
 
-mod any;
 mod damage;
 mod partition;
 
-use std::fmt::{Display, Formatter};
-use std::str::FromStr;
-
 use serde::{Deserialize, Serialize};
+use strum::{Display, EnumMessage, EnumString, IntoStaticStr, VariantArray};
 
-pub use self::any::AnyFault;
 pub use self::damage::FileDamage;
 pub use self::partition::PartialPartition;
 
-/// Where a fault can be injected.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Reach {
-    /// In the simulator only.
-    Simulation,
-    /// In real processes only, by any user.
-    Processes,
-    /// In real processes only, as root.
-    ProcessesAsRoot,
-    /// In both, by any user.
-    Both,
+/// Anything that a run can do to a cluster, apart from the [routine operations](crate::lifecycle::Operation). `mesoraft chaos
+/// faults` prints the comments.
+#[derive(
+    Clone,
+    Copy,
+    Debug,
+    PartialEq,
+    Eq,
+    PartialOrd,
+    Ord,
+    Hash,
+    Serialize,
+    Deserialize,
+    Display,
+    EnumMessage,
+    EnumString,
+    IntoStaticStr,
+    VariantArray,
+)]
+#[serde(rename_all = "kebab-case")]
+#[strum(serialize_all = "kebab-case", parse_err_ty = String, parse_err_fn = unknown)]
+pub enum FaultKind {
+    // The basic faults.
+    /// a master is killed (kill -9) and restarted
+    Kill,
+    /// all masters are killed at once and restarted
+    KillAll,
+    /// a master is stopped (SIGTERM), transfers leadership if it leads, and is restarted
+    Stop,
+    /// one master, or all, are paused (SIGSTOP) and resumed
+    Pause,
+    /// a master's directory is wiped, or replaced by an older copy
+    Wipe,
+    /// the masters are split into two groups, or one reaches only one other
+    Partition,
+    /// messages pass in one direction only, on one link or all links of a master
+    PartitionOneWay,
+    /// each master reaches only its neighbours in a ring or a chain
+    PartitionRing,
+    /// each master reaches a different majority
+    PartitionMajorityRing,
+    /// the leader reaches the other masters, but no agent or framework
+    PartitionClients,
+    /// links have high latency, jitter or low bandwidth
+    Delay,
+    /// links lose 2 % of their packets, or so many that connections stall
+    Loss,
+    /// traffic between two masters is replayed later on another connection
+    Duplicate,
+    /// messages on different connections are reordered
+    Reorder,
+    /// connections of a live leader are reset
+    Reset,
+    /// the wall clock of a master jumps
+    ClockJump,
+    /// the wall clock of a master runs fast or slow
+    ClockSkew,
+    /// a master joins the cluster
+    AddMember,
+    /// a master is permanently removed from the cluster
+    RemoveMember,
+    /// a master is replaced by another with a new id
+    ReplaceMember,
+    /// leadership is transferred to another master
+    Transfer,
+    /// the masters get a rolling upgrade to another build
+    Upgrade,
+    /// a snapshot is taken and the log purged
+    Snapshot,
+    /// an agent is killed and restarted
+    AgentKill,
+    /// an agent is paused and resumed
+    AgentPause,
+    /// a framework dies and fails over to another scheduler
+    FrameworkKill,
+    /// a master loses power: unsynced data is lost, and the last write may be torn
+    DiskLost,
+    /// reads or writes of a master's disk fail
+    DiskError,
+    /// a master's disk is full for a while
+    DiskFull,
+    /// the disk of one master, or of all, is slow or hangs
+    DiskSlow,
+    /// a master's file gets a flipped bit or a zeroed block, loses its end, or is deleted
+    Corrupt,
+    // The partial failures.
+    /// packets are dropped in one direction
+    OneWay,
+    /// packets to one port are dropped
+    OnePort,
+    /// established connections are dropped, and new ones pass
+    Forgotten,
+    /// large packets are dropped, and small ones pass
+    LargePackets,
+    /// the first of two name servers is silent
+    FirstNameServer,
+    /// both name servers are silent
+    AllNameServers,
+    /// standard error is a full pipe that is not read
+    StalledLog,
+    /// a process has no file descriptors left
+    Descriptors,
+    /// a work directory has no inodes left
+    Inodes,
+    // The others, most of which are an operator's actions and mistakes.
+    /// a master is down for long enough that a spare replaces it
+    HostOutage,
+    /// the masters reach each other, but no agent or framework
+    IsolatedMasters,
+    /// all masters stop, and all but one get a flipped bit in a log entry
+    DamagedEntries,
+    /// a file of a running master is damaged, and the operator scrubs later
+    LatentDamage,
+    /// a bit of a master's state flips in memory
+    FlippedMemory,
+    /// the operator holds the cluster version, and releases it
+    HoldVersion,
+    /// the operator pauses the autopilot, and resumes it
+    PauseAutopilot,
+    /// the operator replaces one master after the other by a new one on another host
+    ReplaceAllMasters,
+    /// the operator saves a backup, and later restores all masters from it
+    Restore,
+    /// a master starts without its volume, which is back after a reboot
+    UnmountedVolume,
+    /// a master starts from an earlier image of its disk
+    OldImage,
+    /// a master is replaced or the cluster restored, and an old process keeps running
+    ForgottenProcess,
+    /// a master starts with flags that its host had earlier
+    OutdatedFlags,
+    /// clients flood the leader with reconciliations, reads of /state or wrong passwords
+    Overload,
 }
 
-macro_rules! faults {
-    ($($kind:ident = $name:literal, $reach:ident, $what:literal;)*) => {
-        /// A kind of fault.
-        #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-        pub enum FaultKind {
-            $(#[doc = $what] #[serde(rename = $name)] $kind,)*
-        }
-
-        impl FaultKind {
-            /// All of them.
-            pub const ALL: &'static [FaultKind] = &[$(FaultKind::$kind,)*];
-
-            /// As it is typed and recorded.
-            pub const fn name(self) -> &'static str {
-                match self { $(FaultKind::$kind => $name,)* }
-            }
-
-            /// One line for people.
-            pub const fn what(self) -> &'static str {
-                match self { $(FaultKind::$kind => $what,)* }
-            }
-
-            /// Where it can be injected.
-            pub const fn reach(self) -> Reach {
-                match self { $(FaultKind::$kind => Reach::$reach,)* }
-            }
-        }
-    };
-}
-
-faults! {
-    Kill = "kill", Both, "a master is killed (kill -9) and restarted";
-    KillAll = "kill-all", Both, "all masters are killed at once and restarted";
-    Stop = "stop", Both, "a master is stopped (SIGTERM), transfers leadership if it leads, and is restarted";
-    Pause = "pause", Both, "one master, or all, are paused (SIGSTOP) and resumed";
-    Wipe = "wipe", Both, "a master's directory is wiped, or replaced by an older copy";
-    Partition = "partition", Both, "the masters are split into two groups, or one reaches only one other";
-    PartitionOneWay = "partition-one-way", Both, "messages pass in one direction only, on one link or all links of a master";
-    PartitionRing = "partition-ring", Both, "each master reaches only its neighbours in a ring or a chain";
-    PartitionMajorityRing = "partition-majority-ring", Both, "each master reaches a different majority";
-    PartitionClients = "partition-clients", Both, "the leader reaches the other masters, but no agent or framework";
-    Delay = "delay", Both, "links have high latency, jitter or low bandwidth";
-    Loss = "loss", Both, "links lose 2 % of their packets, or so many that connections stall";
-    Duplicate = "duplicate", Both, "traffic between two masters is replayed later on another connection";
-    Reorder = "reorder", Both, "messages on different connections are reordered";
-    Reset = "reset", Both, "connections of a live leader are reset";
-    ClockJump = "clock-jump", Both, "the wall clock of a master jumps";
-    ClockSkew = "clock-skew", Both, "the wall clock of a master runs fast or slow";
-    AddMember = "add-member", Both, "a master joins the cluster";
-    RemoveMember = "remove-member", Both, "a master is permanently removed from the cluster";
-    ReplaceMember = "replace-member", Both, "a master is replaced by another with a new id";
-    Transfer = "transfer", Both, "leadership is transferred to another master";
-    Upgrade = "upgrade", Both, "the masters get a rolling upgrade to another build";
-    Snapshot = "snapshot", Both, "a snapshot is taken and the log purged";
-    AgentKill = "agent-kill", Both, "an agent is killed and restarted";
-    AgentPause = "agent-pause", Both, "an agent is paused and resumed";
-    FrameworkKill = "framework-kill", Both, "a framework dies and fails over to another scheduler";
-    DiskLost = "disk-lost", Both, "a master loses power: unsynced data is lost, and the last write may be torn";
-    DiskError = "disk-error", Both, "reads or writes of a master's disk fail";
-    DiskFull = "disk-full", Both, "a master's disk is full for a while";
-    DiskSlow = "disk-slow", Both, "the disk of one master, or of all, is slow or hangs";
-    Corrupt = "corrupt", Both, "a master's file gets a flipped bit or a zeroed block, loses its end, or is deleted";
+fn unknown(name: &str) -> String {
+    crate::unknown_name("fault", name, FaultKind::ALL)
 }
 
 impl FaultKind {
-    /// Whether the simulator can inject it.
-    pub fn in_simulation(self) -> bool {
-        matches!(self.reach(), Reach::Simulation | Reach::Both)
+    /// All of them.
+    pub const ALL: &[FaultKind] = FaultKind::VARIANTS;
+
+    /// As it is typed and recorded.
+    pub fn name(self) -> &'static str {
+        self.into()
     }
 
-    /// Whether the real-process runner can inject it; some only `as_root`.
-    pub fn in_processes(self, as_root: bool) -> bool {
-        match self.reach() {
-            Reach::Processes | Reach::Both => true,
-            Reach::ProcessesAsRoot => as_root,
-            Reach::Simulation => false,
-        }
+    /// One line for people.
+    pub fn what(self) -> &'static str {
+        self.get_documentation().unwrap_or_default()
     }
-}
 
-impl Display for FaultKind {
-    fn fmt(&self, formatter: &mut Formatter<'_>) -> std::fmt::Result {
-        formatter.write_str(self.name())
+    /// Whether a run has it unless it names its faults.
+    pub fn is_basic(self) -> bool {
+        self < FaultKind::OneWay
     }
-}
 
-/// A name that no fault has.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("unknown fault '{name}'; expected one of: {}", names())]
-pub struct UnknownFault {
-    /// What was asked for.
-    pub name: String,
-}
+    /// Whether it is a [partial failure](crate::partial).
+    pub fn is_partial(self) -> bool {
+        (FaultKind::OneWay..=FaultKind::Inodes).contains(&self)
+    }
 
-fn names() -> String {
-    FaultKind::ALL
-        .iter()
-        .map(|kind| kind.name())
-        .collect::<Vec<_>>()
-        .join(", ")
-}
+    /// All partial failures.
+    pub fn partial() -> Vec<FaultKind> {
+        FaultKind::ALL.iter().copied().filter(|it| it.is_partial()).collect()
+    }
 
-impl FromStr for FaultKind {
-    type Err = UnknownFault;
+    /// Reads the name of a partial failure.
+    ///
+    /// # Errors
+    /// The names that there are.
+    pub fn parse_partial(name: &str) -> Result<FaultKind, String> {
+        let found = name.parse().ok().filter(|it: &FaultKind| it.is_partial());
+        found.ok_or_else(|| crate::unknown_name("partial failure", name, &FaultKind::partial()))
+    }
 
-    fn from_str(name: &str) -> Result<Self, UnknownFault> {
-        let found = FaultKind::ALL.iter().find(|kind| kind.name() == name);
-        found.copied().ok_or_else(|| UnknownFault { name: name.to_owned() })
+    /// Whether a master's files or memory get wrong contents, or it starts with the wrong ones.
+    pub fn damages_master(self) -> bool {
+        use FaultKind as K;
+        matches!(
+            self,
+            K::Corrupt | K::DamagedEntries | K::LatentDamage | K::FlippedMemory
+        ) || matches!(self, K::Wipe | K::UnmountedVolume | K::OldImage | K::OutdatedFlags)
+    }
+
+    /// Whether a new member takes the place of another.
+    pub fn replaces_member(self) -> bool {
+        use FaultKind as K;
+        matches!(
+            self,
+            K::ReplaceMember | K::HostOutage | K::ForgottenProcess | K::ReplaceAllMasters
+        )
+    }
+
+    /// Whether it can keep agents and frameworks from the masters.
+    pub fn cuts_off_clients(self) -> bool {
+        self.is_partial() || matches!(self, FaultKind::PartitionClients | FaultKind::IsolatedMasters)
     }
 }
 
@@ -149,7 +222,7 @@ mod tests {
             assert_eq!(kind.name().parse::<FaultKind>().unwrap(), *kind);
             assert_eq!(serde_json::to_string(kind).unwrap(), format!("\"{kind}\""));
         }
-        let error = "kil".parse::<FaultKind>().unwrap_err().to_string();
+        let error = "kil".parse::<FaultKind>().unwrap_err();
         assert!(
             error.contains("'kil'") && error.contains("partition-majority-ring"),
             "{error}"

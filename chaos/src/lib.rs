@@ -7,7 +7,6 @@
 #![cfg_attr(test, allow(clippy::unwrap_used))]
 
 pub mod check;
-mod compat;
 pub mod conditions;
 pub mod fault;
 pub mod history;
@@ -20,3 +19,9 @@ pub mod random;
 pub mod report;
 pub mod run;
 pub mod workload;
+
+/// The error for a name that is not one of `all`.
+fn unknown_name(what: &str, name: &str, all: &[impl ToString]) -> String {
+    let names = Vec::from_iter(all.iter().map(ToString::to_string)).join(", ");
+    format!("unknown {what} '{name}'; expected one of: {names}")
+}

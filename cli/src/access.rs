@@ -4,9 +4,9 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use anyhow::{Context, Result};
-use audit::AuditLog;
 use authorization::Acls;
-use user_file::Kind;
+use authorization::audit::AuditLog;
+use user_text::Kind;
 
 use crate::flags::Declaration;
 
@@ -48,7 +48,7 @@ impl AccessFlags {
         let problem = || format!("--audit_log: cannot append to {}", path.display());
         // Appending would ruin a file of another kind.
         if path.is_file() {
-            user_file::open(path, Kind::AuditLog).with_context(problem)?;
+            user_text::open(path, Kind::AuditLog).with_context(problem)?;
         }
         AuditLog::open(path).with_context(problem)
     }
@@ -66,6 +66,6 @@ fn load(value: &str) -> Result<Acls> {
         return Ok(Acls::parse(value.as_bytes())?);
     }
     let path = value.strip_prefix("file://").unwrap_or(value);
-    let text = user_file::read(path, Kind::Acls).with_context(|| format!("Error reading file '{path}'"))?;
+    let text = user_text::read(path, Kind::Acls).with_context(|| format!("Error reading file '{path}'"))?;
     Acls::parse(text.as_bytes()).with_context(|| format!("Failed to load value '{value}'"))
 }

@@ -139,7 +139,7 @@ enum Command {
 }
 
 /// Exit code of `mesoraft status` when it could not look: 1 and 2 speak of the cluster.
-const STATUS_UNKNOWN: u8 = cluster_status::UNKNOWN;
+const STATUS_UNKNOWN: u8 = cli_status::UNKNOWN;
 /// Exit code of all others for flags that cannot be read. After it, systemd does not restart a service.
 const BAD_USAGE: u8 = 2;
 

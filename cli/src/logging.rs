@@ -91,7 +91,7 @@ impl<T: io::Write> io::Write for OneLine<T> {
             return self.0.write_all(event).map(|()| event.len());
         }
         let text = String::from_utf8_lossy(event);
-        let line = pages::text::escaped(text.trim_end_matches('\n')) + "\n";
+        let line = user_text::escaped(text.trim_end_matches('\n')) + "\n";
         self.0.write_all(line.as_bytes()).map(|()| event.len())
     }
 

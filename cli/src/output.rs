@@ -10,9 +10,10 @@ use anyhow::Context;
 use clap::ValueEnum;
 use jiff::Timestamp;
 pub(crate) use pages::terminal::{shown, table, time};
-use pages::text::{count, escaped, printable, relative};
+use pages::text::{count, relative};
 use pages::view::List;
 use serde::Serialize;
+use user_text::{escaped, printable};
 
 use crate::logging::stderr::Stderr;
 

@@ -4,8 +4,8 @@ use std::net::{IpAddr, Ipv4Addr, UdpSocket};
 use std::time::Duration;
 
 use anyhow::bail;
+use cli_status::ports::{Found, Port, recognize};
 use client::{LeaderFinder, MasterList};
-use cluster_status::ports::{Found, Port, recognize};
 use futures_util::future::join_all;
 use tokio::time::{Instant, sleep};
 

@@ -8,7 +8,7 @@ use std::os::unix::net::{SocketAddr, UnixDatagram};
 use std::sync::Once;
 use std::time::Duration;
 
-use recurring::Recurring;
+use seams::Recurring;
 use tokio::time::{Instant, sleep};
 
 const INTERVAL_MAX: Duration = Duration::from_secs(2);

@@ -4,13 +4,13 @@ use anyhow::{Context, bail, ensure};
 use client::{Operator, OperatorError};
 use pages::page::TaskPage;
 use pages::path;
-use pages::text::printable;
 use pages::view::{AgentRow, FrameworkRow, FrameworkState, List, Pod, TaskRow};
 use serde::de::DeserializeOwned;
+use user_text::printable;
 
 /// The most rows that a master gives at once.
 pub(crate) const PAGE_ROWS: usize = 1000;
-/// The parameter that adds usage, causes and commands to a page. Masters up to 0.2.0 ignore it.
+/// The parameter that adds usage, causes and commands to a page.
 pub(crate) const DETAILS: (&str, &str) = ("details", "true");
 /// How many candidates an ambiguous name is answered with.
 const CANDIDATES_SHOWN: usize = 10;

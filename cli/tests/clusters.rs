@@ -21,7 +21,7 @@ fn succeeds(arguments: &[&str], verdict: &str) -> Result<()> {
 }
 
 fn demo(masters: u16) -> Result<()> {
-    let port = format!("--port={}", test_ports::free_ports(PORTS));
+    let port = format!("--port={}", local_cluster::ports::free_ports(PORTS));
     succeeds(
         &["local", "--demo", &format!("--masters={masters}"), &port],
         "Nothing was lost",

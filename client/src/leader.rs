@@ -21,8 +21,8 @@ use std::time::Duration;
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
 use libprocess::{Links, Request, Spares};
-use recurring::{Recurring, WORTH_SAYING};
 use seams::{Peek, PeekAndUpdate, Seams};
+use seams::{Recurring, WORTH_SAYING};
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, interval_at, sleep};
 use tracing::{info, warn};
@@ -247,7 +247,7 @@ impl LeaderFinder {
         self.redirect(master, request, limit).await
     }
 
-    /// Asks `witness` who leads after `leader`. Apache Mesos and releases up to 0.4.0 respond at once.
+    /// Asks `witness` who leads after `leader`. Apache Mesos responds at once.
     async fn watch(&self, witness: &str, (leader, term): (&str, u64), limit: Duration) -> Result<Named, String> {
         let (sender, response) = watch::channel(None);
         *self.long_poll() = Some(LongPoll {

@@ -279,7 +279,7 @@ impl FromStr for MasterList {
         if !path.starts_with('/') {
             return Self::parse(list);
         }
-        let text = user_file::read(path, user_file::Kind::Masters).map_err(|error| MasterListError::File {
+        let text = user_text::read(path, user_text::Kind::Masters).map_err(|error| MasterListError::File {
             path: path.to_owned(),
             reason: error.to_string(),
         })?;

@@ -56,7 +56,7 @@ impl fmt::Display for Member {
     }
 }
 
-/// What a master says of its cluster. Apache Mesos and releases up to 0.5.0 say nothing.
+/// What a master says of its cluster. Apache Mesos says nothing.
 #[derive(Debug, Default)]
 pub(crate) struct Statement {
     /// The id of the cluster, and of the one that it was restored from.
@@ -171,7 +171,7 @@ impl Membership {
         };
         if let Some(own) = self.current.as_ref().or(self.lineage.last()).cloned() {
             if self.lineage.contains(&theirs) {
-                if self.current.is_some() && own != theirs && !planted::OperationBug::ClientReturns.is_injected() {
+                if self.current.is_some() && own != theirs && !planted::Bug::ClientLeavesRestore.is_injected() {
                     return Err(Stranger::Replaced { theirs, own });
                 }
             } else if statement.lineage.iter().any(|id| self.lineage.contains(id)) {

@@ -29,7 +29,7 @@ fn seconds(count: u64) -> Duration {
 }
 
 fn seams() -> Seams {
-    simulation::seams(1)
+    sim_host::seams(1)
 }
 
 /// Runs a test, which fails if it has not ended after five simulated minutes.

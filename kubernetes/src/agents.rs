@@ -10,10 +10,10 @@ use proto::v1::quota::QuotaConfig;
 use proto::v1::{Resource, value};
 
 use crate::names;
-use crate::placement::pool::Pool;
-use crate::placement::short;
 use crate::pod::demand::Demand;
-use crate::pod::environment::Host;
+use crate::pool::Pool;
+use crate::pool::short;
+use crate::task_mode::pod::environment::Host;
 
 /// Smallest amount that Mesos tells apart.
 const SMALLEST: f64 = 0.001;

@@ -14,14 +14,14 @@ use kube::api::{Api, DeleteParams, Patch, PatchParams, PostParams, Preconditions
 use kube::core::{NamespaceResourceScope, Status};
 use kube::runtime::events::{Event, EventType, Recorder, Reporter};
 use kube::{Client, Resource};
-use recurring::RecurringBy;
+use seams::RecurringBy;
 use serde_json::json;
 use tokio::sync::{Mutex, Semaphore};
 use tokio::time::timeout;
 
 use crate::names::{AGENT, ATTEMPT, PORTS};
-use crate::pod::sources::{Needed, Sources, needed};
-use crate::pod::{Intent, node, ports, title, uid};
+use crate::task_mode::pod::sources::{Needed, Sources, needed};
+use crate::task_mode::pod::{Intent, node, ports, title, uid};
 
 /// Name of this framework in events, leases and managed fields.
 pub(crate) const MANAGER: &str = "mesoraft-kubernetes";

@@ -2,19 +2,15 @@
 //! begin at once.
 
 use futures_util::StreamExt;
-use k8s_openapi::api::core::v1::{Namespace, Node, Service};
-use k8s_openapi::api::discovery::v1::EndpointSlice;
 use kube::Resource;
 use kube::api::Api;
 use kube::runtime::reflector::{self, Store, store};
 use kube::runtime::{WatchStreamExt, watcher};
-use recurring::Recurring;
+use seams::Recurring;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-use crate::RunError;
-use crate::cluster::{Cluster, MANAGER, with_causes};
-use crate::names::{MANAGED_BY, NODE_LABEL};
+use crate::cluster::{Cluster, with_causes};
 
 /// A watch resumes after this long. `kube` waits 5 s more before it takes the connection for dead.
 const WATCH_SECONDS: u32 = 20;
@@ -22,37 +18,6 @@ const WATCH_SECONDS: u32 = 20;
 /// The settings of every watch.
 pub(crate) fn watch_config() -> watcher::Config {
     watcher::Config::default().timeout(WATCH_SECONDS)
-}
-
-/// All objects of some kinds. Cheap to clone.
-#[derive(Clone)]
-pub(crate) struct Copies {
-    /// Those of this framework.
-    pub(crate) nodes: Store<Node>,
-    pub(crate) namespaces: Store<Namespace>,
-    pub(crate) services: Store<Service>,
-    /// Those of this framework.
-    pub(crate) slices: Store<EndpointSlice>,
-}
-
-impl Copies {
-    /// Begins to watch; complete when this returns. The watches end with `watches`.
-    pub(crate) async fn keep(cluster: &Cluster, watches: &mut JoinSet<()>) -> Result<Self, RunError> {
-        let all = watch_config;
-        let ours = format!("{MANAGED_BY}={MANAGER}");
-        let copies = Copies {
-            nodes: watched(cluster, all().labels(NODE_LABEL), watches),
-            namespaces: watched(cluster, all(), watches),
-            services: watched(cluster, all(), watches),
-            slices: watched(cluster, all().labels(&ours), watches),
-        };
-        let ended = |_| RunError::Watch;
-        copies.nodes.wait_until_ready().await.map_err(ended)?;
-        copies.namespaces.wait_until_ready().await.map_err(ended)?;
-        copies.services.wait_until_ready().await.map_err(ended)?;
-        copies.slices.wait_until_ready().await.map_err(ended)?;
-        Ok(copies)
-    }
 }
 
 /// A copy of the objects of one kind; the watch ends with `watches`.

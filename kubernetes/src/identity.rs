@@ -15,7 +15,7 @@ const RETRY: std::time::Duration = std::time::Duration::from_secs(1);
 const OBJECT: &str = "mesoraft-framework";
 /// Its key.
 const KEY: &str = "framework_id";
-/// The key for the kind of nodes. Releases that know only tasks do not write it.
+/// The key for the kind of nodes. A framework of release 0.1.0, which had only tasks, has none.
 const NODES_KEY: &str = "nodes";
 
 /// The id, as far as it is known, and where it is kept.
@@ -46,7 +46,7 @@ impl Identity {
         let stored = data.get(NODES_KEY).map_or("tasks", String::as_str);
         if let Some(id) = id.as_ref().filter(|_| stored != nodes) {
             return Err(RunError::Settings(format!(
-                "framework {id} was started with --nodes={stored}. To change to --nodes={nodes}, tear it down, which \
+                "framework {id} was started with --nodes={stored}, which this process needs too; nothing was changed. To change to --nodes={nodes}, tear it down, which \
                  stops its pods, and delete its Nodes and the ConfigMap {namespace}/{OBJECT}"
             )));
         }

@@ -3,17 +3,15 @@
 //! A stock control plane decides what should run, and Mesos offers decide where. No pod notices when the leading master dies.
 //! There are two kinds of nodes:
 //!
-//! * [`run_kubelets_with`]: an executor runs a stock kubelet on each agent, and kube-scheduler asks at every placement.
+//! * [`run_kubelets`]: an executor runs a stock kubelet on each agent, and kube-scheduler asks at every placement.
 //! * [`run`]: the agent runs a pod as a task group, and this crate is scheduler, node manager and kubelet API for all agents.
 //!
 //! | file or folder | job |
 //! | --- | --- |
 //! | `kubelet_mode/` | nodes that are kubelets: the framework, and its executor |
-//! | `task_mode/framework/` | pods as task groups: the loop that joins them with the next four rows |
-//! | `pod/` | a pod as a task group, and tasks' states as the pod's status; pure |
-//! | `placement/` | which offer a pod goes to; pure |
-//! | `nodes.rs`, `agents.rs` | one Node for each agent |
-//! | `task_mode/kubelet_api/` | logs, exec, attach and what pods use, for all agents |
+//! | `task_mode/` | pods as task groups: placement, Nodes, statuses, and the kubelet API for all agents |
+//! | `pod/`, `pool.rs`, `agents.rs`, `listing.rs` | what pods need, and what offers and agents have |
+//! | `certificates.rs`, `server_tls.rs` | keys, certificates and ports with TLS |
 //! | `api_proxy/` | one address for several API servers |
 //! | `supervision.rs` | logs and checksums of supervised programs, shared with the manager |
 //! | `election/` | one of several processes is the framework |
@@ -26,20 +24,19 @@
 
 mod agents;
 pub mod api_proxy;
+pub mod certificates;
 mod cluster;
-mod compat;
-mod conditions;
 mod config;
 mod copies;
 mod election;
 mod identity;
 mod kubelet_mode;
+mod listing;
 mod metrics;
 mod names;
-mod nodes;
-mod placement;
 mod plain_port;
 mod pod;
+mod pool;
 mod quantity;
 mod server_tls;
 mod status_port;
@@ -47,38 +44,30 @@ pub mod supervision;
 mod task_mode;
 
 use std::net::SocketAddr;
-use std::sync::Arc;
 
-use client::{Scheduler, SchedulerConfig};
 use futures_util::future::BoxFuture;
-use k8s_openapi::api::core::v1::Pod;
 use kube::Client;
-use kube::api::Api;
 use kube::config::{KubeConfigOptions, Kubeconfig};
-use kube::runtime::{WatchStreamExt, watcher};
 use proto::v1::FrameworkInfo;
 use proto::v1::framework_info::{Capability, capability};
 use seams::Seams;
-use tokio::sync::{oneshot, watch};
+use tokio::sync::oneshot;
 use tokio::task::JoinSet;
 
-pub use compat::run_kubelets;
 pub use config::Config;
-pub use kubelet_mode::framework::{KubeletsConfig, KubeletsOptions, MemoryAccounting};
+pub use kubelet_mode::framework::{KubeletsConfig, MemoryAccounting};
 pub use kubelet_mode::node::{NodePrograms, check_kubelet_flag, check_machine, run_node_executor};
 pub use kubelet_mode::registration::{check_registration, parse_kubelet_config};
 pub use names::node as node_name;
 pub use task_mode::kubelet_api::KubeletTls;
 
-use agents::Agents;
 use cluster::Cluster;
-use copies::Copies;
 use election::Election;
 use identity::Identity;
 use kubelet_mode::framework::{Extender, Kubelets};
 use metrics::Metrics;
-use task_mode::framework::{self, Parts};
-use task_mode::kubelet_api::{self, Kubelet, Running, Usage};
+use task_mode::copies::Copies;
+use task_mode::kubelet_api::{self};
 
 /// Why the framework ended. None of these heals by itself.
 #[derive(Debug, thiserror::Error)]
@@ -160,9 +149,9 @@ pub async fn run(config: Config, seams: Seams, stop: impl Future<Output = ()>) -
 ///
 /// # Errors
 /// See [`RunError`].
-pub async fn run_kubelets_with(
+pub async fn run_kubelets(
     config: Config,
-    kubelets: KubeletsOptions,
+    kubelets: KubeletsConfig,
     seams: Seams,
     stop: impl Future<Output = ()>,
 ) -> Result<(), RunError> {
@@ -177,7 +166,7 @@ enum Mode {
 
 async fn run_either(
     config: Config,
-    kubelets: Option<KubeletsOptions>,
+    kubelets: Option<KubeletsConfig>,
     seams: Seams,
     stop: impl Future<Output = ()>,
 ) -> Result<(), RunError> {
@@ -194,7 +183,7 @@ async fn run_either(
 /// the framework has to stop.
 fn run_until(
     config: Config,
-    kubelets: Option<KubeletsOptions>,
+    kubelets: Option<KubeletsConfig>,
     seams: Seams,
     stopped: oneshot::Receiver<()>,
 ) -> BoxFuture<'static, Result<(), RunError>> {
@@ -203,7 +192,7 @@ fn run_until(
 
 async fn wait_and_lead(
     config: Config,
-    kubelets: Option<KubeletsOptions>,
+    kubelets: Option<KubeletsConfig>,
     seams: Seams,
     stopped: oneshot::Receiver<()>,
 ) -> Result<(), RunError> {
@@ -225,7 +214,7 @@ async fn wait_and_lead(
     );
     let mut election = Election::new(&cluster, &config.namespace, identity, config.lease_duration);
     if kubelets.as_ref().is_some_and(|it| it.is_managed) {
-        let (operator, name) = (nodes::operator(&config, seams.clone()), config.name.clone());
+        let (operator, name) = (listing::operator(&config, seams.clone()), config.name.clone());
         election.allow_unleased(Box::new(move || Box::pin(is_vacant(operator.clone(), name.clone()))));
     }
     let mut stop = std::pin::pin!(async { drop(stopped.await) });
@@ -234,7 +223,7 @@ async fn wait_and_lead(
         let mode = match kubelets {
             None => Mode::Tasks(Copies::keep(&cluster, &mut beside).await?),
             Some(own) => {
-                let extender = Extender::open(&own.config, &config, &mut election, &mut beside).await?;
+                let extender = Extender::open(&own, &config, &mut election, &mut beside).await?;
                 Mode::Kubelets(Box::new(
                     Kubelets::watch(own, extender, cluster.clone(), &mut beside).await?,
                 ))
@@ -259,7 +248,7 @@ async fn wait_and_lead(
             match &mode {
                 Mode::Kubelets(kubelets) => kubelets.lead(&config, identity, seams.clone(), &metrics).await,
                 Mode::Tasks(copies) => {
-                    lead(
+                    task_mode::lead(
                         config.clone(),
                         identity,
                         seams.clone(),
@@ -300,69 +289,13 @@ async fn is_vacant(operator: client::Operator, name: String) -> bool {
     })
 }
 
-/// Is the framework whose pods are task groups. Dropping the future ends that.
-async fn lead(
-    config: Config,
-    identity: Identity,
-    seams: Seams,
-    cluster: Cluster,
-    copies: Copies,
-    metrics: Metrics,
-) -> Result<(), RunError> {
-    let mut beside = JoinSet::new();
-    let (agents_sender, agents) = watch::channel(Arc::new(Agents::default()));
-    let keeper = nodes::Nodes {
-        cluster: cluster.clone(),
-        config: config.clone(),
-        seams: seams.clone(),
-        stored: copies.nodes.clone(),
-        agents: agents_sender,
-    };
-    beside.spawn(keeper.run());
-    let (framework_id_sender, framework_id) = watch::channel(identity.framework_id());
-    let running = Running::default();
-    let kubelet = Kubelet {
-        cluster: cluster.clone(),
-        agents: agents.clone(),
-        framework_id,
-        running: running.clone(),
-        usage: Usage::default(),
-        masters: config.masters.clone(),
-        seams: seams.clone(),
-    };
-    beside.spawn(kubelet.open(&config).await?);
-    beside.spawn(kubelet_api::be_found(
-        cluster.clone(),
-        copies.services.clone(),
-        config.clone(),
-    ));
-    let pods: Api<Pod> = Api::all(cluster.client());
-    let pods = Box::pin(watcher(pods, copies::watch_config()).default_backoff());
-    let scheduler_config = config.clone();
-    let start = |framework_id| {
-        let framework = framework_info(&scheduler_config, framework_id);
-        let config = SchedulerConfig::new(scheduler_config.masters.clone(), framework);
-        Ok(Scheduler::start(config, seams)?)
-    };
-    let parts = Parts {
-        config,
-        cluster,
-        copies,
-        metrics,
-        agents,
-        framework_id: framework_id_sender,
-        running,
-    };
-    framework::run(parts, identity, pods, start).await
-}
-
 async fn connect(kubeconfig: Option<&std::path::Path>, retries: bool) -> Result<Cluster, RunError> {
     let refuse = |error: &dyn std::fmt::Display| RunError::Kubeconfig(error.to_string());
     let mut settings = match kubeconfig {
         Some(path) => {
             // `kube` has to read it too, to resolve the relative paths in it. A pipe can be read only once.
             if path.is_file() {
-                user_file::read(path, user_file::Kind::Kubeconfig)
+                user_text::read(path, user_text::Kind::Kubeconfig)
                     .map_err(|error| refuse(&format!("{}: {error}", path.display())))?;
             }
             let file = Kubeconfig::read_from(path).map_err(|error| refuse(&error))?;

@@ -10,8 +10,8 @@ use axum::extract::{Request, State};
 use axum::http::{StatusCode, header};
 use axum::middleware::{self, Next};
 use axum::response::{IntoResponse, Response};
-use recurring::RecurringBy;
 use seams::Gate;
+use seams::RecurringBy;
 use tokio::net::{TcpListener, TcpStream};
 
 /// Pause when no connection can be accepted, for want of descriptors.

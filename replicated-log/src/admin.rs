@@ -196,7 +196,6 @@ impl Admin {
             .try_for_each(|(_, answer)| answer.map(drop))?;
         match tokio::time::timeout(SCRUB_TIMEOUT, self.client(address)?.scrub(proto::ScrubRequest {})).await {
             Ok(Ok(reply)) => Ok(reply.into_inner().repaired),
-            Ok(Err(status)) if status.code() == Code::Unimplemented => Err("its release cannot scrub".into()),
             Ok(Err(status)) => Err(reason(&status)),
             Err(_) => Err(format!("no response within {SCRUB_TIMEOUT:?}")),
         }

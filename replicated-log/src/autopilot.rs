@@ -43,7 +43,6 @@ const SETTLING_TIME: Duration = Duration::from_secs(8);
 
 /// How sure the application is of a [`Defect`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-#[non_exhaustive]
 pub enum Certainty {
     /// It is not ruled out, which counts against a successor.
     Possible,
@@ -78,7 +77,6 @@ impl Defect {
 
 /// An automatic action, or an operator's intervention.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-#[non_exhaustive]
 pub struct AutopilotEvent {
     /// Microseconds since the Unix epoch.
     pub at: u64,
@@ -103,7 +101,6 @@ impl From<proto::Event> for AutopilotEvent {
 
 /// What the autopilot has done, and what it would do next.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-#[non_exhaustive]
 pub struct AutopilotStatus {
     /// Whether handovers, swaps and repairs are suspended.
     pub paused: bool,

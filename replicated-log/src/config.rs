@@ -31,13 +31,6 @@ impl Timers {
         election_min: Duration::from_millis(50),
         election_max: Duration::from_millis(100),
     };
-
-    /// For machines that often pause for some hundred milliseconds.
-    pub const SLOW_DISKS: Timers = Timers {
-        heartbeat: Duration::from_millis(30),
-        election_min: Duration::from_millis(100),
-        election_max: Duration::from_millis(200),
-    };
 }
 
 impl Default for Timers {
@@ -60,7 +53,6 @@ pub struct Support {
 
 /// The configuration of one replica.
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub struct ReplicaConfig {
     /// This replica's id; must be a key of `initial_members` unless `join` names somebody.
     pub node_id: NodeId,
@@ -82,11 +74,8 @@ pub struct ReplicaConfig {
     /// `host:port` of members of an existing cluster, which this replica joins; one that answers is enough. With it, this
     /// replica never bootstraps a cluster, and `initial_members` are only further addresses.
     pub join: Vec<String>,
-    /// What this replica's program supports, for the others. Default: version 0, as programs that know nothing of versions.
+    /// What this replica's program supports, for the others. Default: version 0.
     pub support: Support,
-    /// The [version](crate::StateMachine::version) from which large entries are kept in files beside sled, which is several times
-    /// faster. Programs from before this setting refuse such a directory. Default: never.
-    pub large_files_since: Option<u32>,
     /// Where the program around this replica serves its clients, as the others are told in a roll call. Default: nowhere.
     pub client_address: Option<String>,
     /// Heartbeat and election timers.
@@ -157,7 +146,6 @@ impl ReplicaConfig {
             founding_terms: String::new(),
             join: Vec::new(),
             support: Support::default(),
-            large_files_since: None,
             client_address: None,
             timers: Timers::default(),
             snapshot_every: 50_000,

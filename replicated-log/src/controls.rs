@@ -1,7 +1,7 @@
 //! What operators have decided about automatic actions, and what the autopilot has done.
 //!
-//! This is not in the log. It must be readable by a member whose log is damaged, writable without a leader, and safe from an
-//! earlier release that leads. Each member stores it in a file and passes it on with its probe replies. Merging is commutative:
+//! This is not in the log. It must be readable by a member whose log is damaged, and writable without a leader.
+//! Each member stores it in a file and passes it on with its probe replies. Merging is commutative:
 //! of two values of a switch, the one with the later stamp wins.
 
 use std::collections::BTreeSet;

@@ -55,6 +55,16 @@ pub enum StartError {
         /// This replica.
         node_id: NodeId,
     },
+    /// The cluster is too old for a rolling upgrade.
+    #[error(
+        "the cluster is too old for a rolling upgrade to this release, and an earlier release runs at {members}; no data was \
+         changed. Either upgrade all masters to 0.7.0 first, and end any hold with `mesoraft members release-version`, or stop \
+         all masters before you start this release"
+    )]
+    EarlierRelease {
+        /// Their addresses.
+        members: String,
+    },
     /// The data directory is damaged.
     #[error(
         "data directory {directory} is damaged: {reason}. Do not edit it. If other members work, remove member \

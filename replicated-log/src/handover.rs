@@ -84,7 +84,7 @@ impl Handover {
             // The transfer rejects a member that does not vote.
             if to == status.node_id
                 || !status.voters.contains_key(&to)
-                || planted::OperationBug::BlindTransfer.is_injected()
+                || planted::Bug::TransferToDeadVoter.is_injected()
             {
                 return Ok(to);
             }

@@ -37,7 +37,6 @@ const SUMMARY_SPANS: usize = 4;
 /// What a running member knows about its data.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct Integrity {
     /// Damage to its files that is not repaired yet, or why they could not be checked.
     pub damage: Option<String>,

@@ -18,7 +18,6 @@
 
 mod admin;
 mod autopilot;
-mod compat;
 mod config;
 mod controls;
 mod error;
@@ -43,7 +42,6 @@ mod types;
 
 pub use admin::{Admin, AdminError, Control, ControlError, Member, Members};
 pub use autopilot::{AutopilotEvent, AutopilotStatus, Certainty, Defect};
-pub use compat::*;
 pub use config::{ReplicaConfig, Support, Timers};
 pub use error::{ConfigError, MembershipError, ProposeError, QueueFull, ReadError, StartError};
 pub use integrity::Integrity;

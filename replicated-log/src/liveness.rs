@@ -15,7 +15,7 @@
 //! | `resignation` | stops claiming to lead after a handover, even if the leader's disk hangs |
 //! | `standing` | what the application says about each member's ability to lead |
 //! | `endings` | why each leadership ended, for the failover history |
-//! | `heartbeats` | extra heartbeats for members of releases up to 0.2.0 |
+//! | `heartbeats` | extra heartbeats for members that have missed something |
 //!
 //! Safety rests on none of this: it only decides when an election begins and who campaigns. Votes and logs are checked by openraft
 //! as always, and there are no lease reads.

@@ -1,6 +1,7 @@
 //! The handle of a replica: starting, proposing, reading, watching, changing the membership, stopping.
 
 mod automation;
+mod floor;
 pub(crate) mod health;
 mod membership;
 mod opening;
@@ -82,7 +83,7 @@ impl<S: StateMachine> ReplicatedLog<S> {
 
     /// Proposes `commands` in order at the leader, which may be another replica. Returns the reason as soon as one of
     /// them may have been lost. The caller then relays again what it has not seen applied, so the state machine must
-    /// ignore duplicates. Leaders up to release 0.2.0 reject this.
+    /// ignore duplicates.
     pub async fn relay(&self, commands: mpsc::Receiver<Bytes>) -> String {
         self.0.subjects.relay.to_leader(commands).await
     }
@@ -105,17 +106,6 @@ impl<S: StateMachine> ReplicatedLog<S> {
     /// The version that the commands applied here have reached: every member understands what it stands for.
     pub fn version(&self) -> u32 {
         self.0.base.versions.reached()
-    }
-
-    /// Lets this replica pack entries and move them to sled in the background, once [`ReplicatedLog::version`] has reached
-    /// `since`. Releases up to 0.3.0 cannot open its directory from then on. Call it within a tokio runtime.
-    pub fn pack_records_since(&self, since: u32) {
-        self.0.raise_format(since, crate::storage::log_store::Format::Packed);
-    }
-
-    /// The same, and appends no longer wait when the journal is full. Releases up to 0.6.0 cannot open its directory from then on.
-    pub fn alternate_journal_since(&self, since: u32) {
-        self.0.raise_format(since, crate::storage::log_store::Format::TwoHalves);
     }
 
     /// Sends every other voter a message that exists since this version, as a later program might; returns why one has not

@@ -1,6 +1,6 @@
 //! The three gRPC services of a running replica. They route each call to its subject, and decide nothing.
 //!
-//! The services are part of the released protocol, and each spans several subjects.
+//! The services are part of the protocol between releases, and each spans several subjects.
 
 pub(crate) mod admin;
 pub(crate) mod identify;

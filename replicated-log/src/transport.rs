@@ -8,7 +8,7 @@ use std::time::Duration;
 
 mod address_book;
 pub(crate) mod callers;
-mod checksummed;
+pub(crate) mod checksummed;
 mod closable;
 mod connections;
 mod gate;

@@ -1,7 +1,7 @@
 //! Writes `tests/fuzz/corpus/` anew from the captured exchanges: one input for each kind of message or call, as unmodified agents and
 //! frameworks sent it, with the ids that the fuzzed registry knows.
 //!
-//! `cargo run -p cluster-tests --example fuzz_corpus`
+//! `cargo run -p tests --example fuzz_corpus`
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;

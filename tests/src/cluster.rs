@@ -9,8 +9,8 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
 use local_cluster::arguments;
+use local_cluster::ports::free_port;
 use nix::sys::signal::Signal;
-use test_ports::free_port;
 
 use crate::node::Node;
 use crate::pki::Pki;

@@ -3,7 +3,7 @@
 use std::process::Command;
 
 use anyhow::{Result, ensure};
-use test_ports::free_port;
+use local_cluster::ports::free_port;
 
 use crate::cluster::{Builder, Cluster, PATIENCE, binary};
 use crate::http;

@@ -24,12 +24,7 @@ pub fn previous_binary() -> Result<PathBuf> {
     crate::framework::client("MESORAFT_PREVIOUS_BIN", "previous/quick/mesoraft")
 }
 
-/// The same for 0.6.0, the last release whose installations have no backups, and whose identities follow from their TLS keys.
+/// The same for 0.6.0, which writes the data that cannot be a sample, because it has private keys and certificates that expire.
 pub fn binary_of_0_6() -> Result<PathBuf> {
     crate::framework::client("MESORAFT_0_6_BIN", "0.6.0/quick/mesoraft")
-}
-
-/// The same for 0.5.0, the last release without identities, records of an agent's machine, and etcd members that can move.
-pub fn binary_of_0_5() -> Result<PathBuf> {
-    crate::framework::client("MESORAFT_0_5_BIN", "0.5.0/quick/mesoraft")
 }

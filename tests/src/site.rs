@@ -56,7 +56,7 @@ impl Site {
         };
         std::os::unix::fs::symlink(first, folder.path().join("bin/mesoraft"))?;
         // A reserved port is a number that no parallel test has.
-        let [high, low] = test_ports::free_port().to_be_bytes();
+        let [high, low] = local_cluster::ports::free_port().to_be_bytes();
         Ok(Site {
             folder,
             network: format!("127.{high}.{low}"),

@@ -290,7 +290,10 @@ fn limits_volumes_restarts_and_probes_mean_what_they_mean_on_a_kubelet() -> Resu
 }
 
 fn probes_heed_scheme_and_threshold(stage: &Stage) -> Result<()> {
-    let (pki, port) = (Pki::new(&stage.pids.with_file_name("pki"))?, test_ports::free_port());
+    let (pki, port) = (
+        Pki::new(&stage.pids.with_file_name("pki"))?,
+        local_cluster::ports::free_port(),
+    );
     let server = format!(
         "cd {}; exec openssl s_server -www -accept 127.0.0.1:{port} -cert cert.pem -key key.pem",
         pki.path("agent")

@@ -309,7 +309,7 @@ fn everything_that_the_threat_model_rules_out_has_a_test() -> Result<()> {
         "tests/tests",
         "agent/tests",
         "master/server/src",
-        "lib/zookeeper-tree/src",
+        "zookeeper/tree/src",
     ]);
     let tests = String::from_utf8(sources.current_dir(root()).output()?.stdout)?;
     let claims: Vec<&str> = page

@@ -11,7 +11,7 @@ use cluster_tests::framework::{Framework, Library, mesos_go};
 use cluster_tests::http;
 use cluster_tests::node::Node;
 use cluster_tests::wait::wait_until;
-use test_ports::free_port;
+use local_cluster::ports::free_port;
 
 const LONG: usize = 8;
 

@@ -35,7 +35,7 @@ fn every_query_of_the_dashboard_returns_data_also_while_a_master_is_down() -> Re
     }
 
     let mut cluster = Cluster::builder().agents(1).start()?;
-    let (folder, port, addresses) = (cluster.folder(), test_ports::free_port(), cluster.addresses());
+    let (folder, port, addresses) = (cluster.folder(), local_cluster::ports::free_port(), cluster.addresses());
     let config = json!({
         "global": {"scrape_interval": "1s"},
         "rule_files": [monitoring.join("*.yaml")],

@@ -8,8 +8,8 @@ use cluster_tests::node::Node;
 use cluster_tests::wait::{wait_for_slowly, wait_until};
 use cluster_tests::zookeeper::{self, Ensemble, Fault};
 use cluster_tests::{framework, http, master, network};
+use local_cluster::ports::free_port;
 use serde_json::{Value, json};
-use test_ports::free_port;
 
 const FRAMEWORK_ID: &str = "Singularity";
 

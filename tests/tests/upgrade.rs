@@ -1,7 +1,8 @@
 //! Masters of several releases in one cluster: what a later one brings is used once all of them are upgraded, and not before.
 //!
-//! A build with assertions pretends to be the first release or the next one. `previous` runs the real last release.
+//! A build with assertions pretends to be the next release. `previous` runs the real last one, and `floor` upgrades older clusters.
 
+mod floor;
 mod hold;
 mod previous;
 
@@ -17,6 +18,8 @@ use serde_json::{Value, json};
 
 /// Chooses the release that a program pretends to be.
 const RELEASE: &str = "MESORAFT_PRETENDED_RELEASE";
+/// The cluster version of this release.
+const SUPPORTED: u64 = 21;
 
 fn raft_status(cluster: &Cluster, index: usize) -> Result<Value> {
     http::get(cluster.port(index), "/raft/status", http::TIMEOUT)?.json()
@@ -93,25 +96,14 @@ fn set_weight(cluster: &mut Cluster, weight: u8) -> Result<()> {
     Ok(())
 }
 
-/// Whether the log of any master has a file that no earlier release reads.
-fn has_large_files(cluster: &Cluster) -> Result<bool> {
-    for index in 0..3 {
-        for file in std::fs::read_dir(cluster.master_folder(index).join("replicated_log/log"))? {
-            if file?.file_name().to_string_lossy().starts_with("large.") {
-                return Ok(true);
-            }
-        }
-    }
-    Ok(false)
-}
-
 #[test]
 #[ignore = "needs Python"]
 fn a_cluster_is_upgraded_while_it_works_and_uses_what_is_new_when_the_last_master_can() -> Result<()> {
     let builder = Cluster::builder().agents(1).master_flag("--snapshot_every=200");
-    let mut cluster = start_as("former", builder.lay_out()?)?;
+    let mut cluster = start_as("", builder.lay_out()?)?;
     let mut framework = Framework::start(&cluster, "upgraded", &["--long=2", "--agents=1", "--shorts"])?;
     framework.wait_for_running(2)?;
+    let before = version(&cluster, 0)?;
     for index in 0..2 {
         replace(&mut cluster, index, "next")?;
         set_weight(&mut cluster, 2)?;
@@ -119,17 +111,16 @@ fn a_cluster_is_upgraded_while_it_works_and_uses_what_is_new_when_the_last_maste
         framework.wait_for_progress(3)?;
         check_same_state(&cluster)?;
     }
-    replace(&mut cluster, 1, "former")?;
+    replace(&mut cluster, 1, "")?;
     framework.wait_for_progress(3)?;
     replace(&mut cluster, 1, "next")?;
     wait_for_survey(&mut cluster)?;
     for index in 0..3 {
         ensure!(
-            version(&cluster, index)? == 0,
+            version(&cluster, index)? == before,
             "raised before the last master was upgraded"
         );
     }
-    ensure!(!has_large_files(&cluster)?, "a master could not go back");
 
     replace(&mut cluster, 2, "next")?;
     wait_until("every master has the new version", PATIENCE, || {
@@ -137,12 +128,11 @@ fn a_cluster_is_upgraded_while_it_works_and_uses_what_is_new_when_the_last_maste
             .map(|index| version(&cluster, index))
             .collect::<Result<Vec<_>>>()?
             .iter()
-            .all(|version| *version > 0))
+            .all(|version| *version > before))
     })?;
     let raised_at = raft_status(&cluster, 0)?["applied"]["index"].as_u64();
     set_weight(&mut cluster, 3)?;
     cluster.fail_over()?;
-    wait_until("a large entry lies in a file", PATIENCE, || has_large_files(&cluster))?;
     check_same_state(&cluster)?;
     wait_until("a master has a snapshot with the new records", PATIENCE, || {
         Ok(raft_status(&cluster, 0)?["snapshot"]["index"].as_u64() > raised_at)
@@ -168,20 +158,23 @@ fn a_cluster_is_upgraded_while_it_works_and_uses_what_is_new_when_the_last_maste
 fn a_program_that_is_too_old_for_the_cluster_says_what_to_start() -> Result<()> {
     let mut cluster = start_as("next", Cluster::builder().lay_out()?)?;
     wait_until("a new cluster has the version of its members", PATIENCE, || {
-        Ok(version(&cluster, 0)? > 0 && version(&cluster, 2)? > 0)
+        Ok(version(&cluster, 0)? > SUPPORTED && version(&cluster, 2)? > SUPPORTED)
     })?;
     cluster.terminate_master(2)?;
-    cluster.masters[2].set_env(RELEASE, "former");
+    cluster.masters[2].set_env(RELEASE, "");
     cluster.masters[2].start()?;
     let status = cluster.masters[2].wait_for_exit(PATIENCE)?;
     let log = cluster.masters[2].log_text();
     ensure!(
-        !status.success() && log.contains("this binary supports versions up to 0: start mesoraft"),
+        !status.success()
+            && log.contains(&format!(
+                "this binary supports versions up to {SUPPORTED}: start mesoraft"
+            )),
         "{status}: {log}"
     );
 
     let mut joining = Command::new(binary()?);
-    let own = |port| format!("{port}={}", test_ports::free_port());
+    let own = |port| format!("{port}={}", local_cluster::ports::free_port());
     joining.args([
         "master",
         "--node_id=4",
@@ -196,12 +189,15 @@ fn a_program_that_is_too_old_for_the_cluster_says_what_to_start() -> Result<()> 
     ));
     joining.arg(format!("--join=127.0.0.1:{}", cluster.raft_port(0)));
     let refused = wait_for("the old program is refused", PATIENCE, || {
-        let output = joining.env(RELEASE, "former").output()?;
+        let output = joining.env(RELEASE, "").output()?;
         let text = String::from_utf8_lossy(&output.stderr).into_owned();
         // Until it is known who leads after the stop of a master.
         Ok((!output.status.success() && text.contains("cannot join")).then_some(text))
     })?;
-    ensure!(refused.contains("supports version 0 at most"), "{refused}");
+    ensure!(
+        refused.contains(&format!("supports version {SUPPORTED} at most")),
+        "{refused}"
+    );
 
     cluster.masters[2].set_env(RELEASE, "next");
     cluster.masters[2].start()?;

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use master_common::claim;
 use prost::Message as _;
-use recurring::{Recurring, RecurringBy};
+use seams::{Recurring, RecurringBy};
 use tokio::time::Instant;
 
 use super::Actor;
@@ -62,8 +62,8 @@ impl Claimant {
 impl Actor {
     /// Drops the id if the leader cannot decide about it and no volume depends on it. Returns whether it did.
     pub(super) fn drop_unanswered_claim(&mut self) -> bool {
-        const REASON: &str = "the work directory comes from another machine, and the leader does not respond; masters \
-                              up to 0.5.0 and Apache's cannot tell a clone from a replacement";
+        const REASON: &str = "the work directory comes from another machine, and the leader does not respond; Apache's \
+                              masters cannot tell a clone from a replacement";
         if self.claimant.unanswered < UNANSWERED_MAX {
             return false;
         }

@@ -14,13 +14,13 @@ struct Condition {
     /// Why this agent cannot start tasks.
     #[prost(string, tag = "1")]
     reason: String,
-    /// Any other fault of its host. Masters up to 0.4.0 skip it.
+    /// Any other fault of its host.
     #[prost(string, tag = "2")]
     warning: String,
     /// The first warning about its settings.
     #[prost(string, tag = "3")]
     setting: String,
-    /// Why it cannot limit the memory of tasks. Masters up to 0.6.0 skip it.
+    /// Why it cannot limit the memory of tasks.
     #[prost(string, tag = "4")]
     unlimited_memory: String,
     /// Why it cannot keep the tasks of frameworks apart.

@@ -4,7 +4,7 @@ use std::io;
 use std::time::Duration;
 
 use metrics::Sample;
-use recurring::Recurring;
+use seams::Recurring;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 

@@ -13,7 +13,7 @@ use proto::internal::{
     ShutdownMessage, SlaveRegisteredMessage, SlaveReregisteredMessage, StatusUpdateAcknowledgementMessage,
     UnregisterSlaveMessage, UpdateFrameworkMessage,
 };
-use recurring::Recurring;
+use seams::Recurring;
 use tokio::time::Instant;
 
 use super::senders::is_prober;

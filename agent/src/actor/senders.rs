@@ -50,11 +50,11 @@ impl Actor {
         if self.rejections.is_due_at_once(&message.peer.ip()) {
             tracing::warn!(name = message.name, from, peer = %message.peer, "rejected a message: it is not from the master that this agent authenticated with");
         }
-        self.config.audit_log.record(|| audit::Entry {
+        self.config.audit_log.record(|| authorization::audit::Entry {
             peer: message.peer.to_string(),
             call: "MESSAGE".to_owned(),
             object: json!({"name": message.name, "from": from}),
-            ..audit::Entry::default()
+            ..authorization::audit::Entry::default()
         });
         false
     }

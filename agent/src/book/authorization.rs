@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
-use audit::Entry;
+use authorization::audit::Entry;
 use authorization::{Action, Rights, executor_user, launch_users};
 use proto::v1::{ExecutorInfo, FrameworkInfo, TaskInfo};
 use serde_json::json;

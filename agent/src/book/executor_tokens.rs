@@ -28,11 +28,6 @@ pub(super) fn is_exempt(framework: &FrameworkInfo) -> bool {
 }
 
 impl Book {
-    /// From now on an executor's calls need its token.
-    pub(crate) fn require_executor_tokens(&mut self) {
-        self.authenticates_executors = true;
-    }
-
     pub(crate) fn authenticates_executors(&self) -> bool {
         self.authenticates_executors
     }

@@ -1,6 +1,6 @@
 //! Everything that ends tasks before their time: kills, shutdowns, drains.
 
-use planted::AgentBug;
+use planted::Bug;
 use proto::internal::KillTaskMessage;
 use proto::v1::executor::{Event, event};
 use proto::v1::framework_info::capability::Type as FrameworkCapability;
@@ -24,7 +24,7 @@ impl Book {
             return self.report_unknown(&info, framework, task, message.launched_at, cause);
         }
         let is_recovered = |(run, _): (&Executor, _)| self.recovered_runs.contains(&run.container_id);
-        if AgentBug::KillIgnored.is_injected() && self.task(framework, task).is_some_and(is_recovered) {
+        if Bug::AgentKillIgnored.is_injected() && self.task(framework, task).is_some_and(is_recovered) {
             return;
         }
         self.kill(framework, task, message.kill_policy, KillCause::Asked);

@@ -4,7 +4,7 @@
 
 use master_common::resources::upgrade_resource;
 use master_common::secrets::{forget_in_command, forget_in_container};
-use planted::AgentBug;
+use planted::Bug;
 use proto::internal::{ResourceVersionUuid, RunTaskGroupMessage, RunTaskMessage};
 use proto::v1::executor_info::Type as ExecutorType;
 use proto::v1::task_status::Reason;
@@ -198,7 +198,7 @@ impl Book {
                 .chain(&known.completed)
                 .any(|run| run.is_abandoned)
         };
-        AgentBug::ShutdownOutlives.is_injected() && self.frameworks.get(framework).is_some_and(runs)
+        Bug::AgentShutdownOutlives.is_injected() && self.frameworks.get(framework).is_some_and(runs)
     }
 
     /// The refusal of a launch that comes behind its denial.

@@ -116,7 +116,7 @@ pub(crate) struct Book {
     loose: BTreeMap<(String, String), LooseStream>,
     denied: Denied,
     teardowns: shutdown::Teardowns,
-    /// Container ids of recovered runs; empty unless [`planted::AgentBug::KillIgnored`] is injected.
+    /// Container ids of recovered runs; empty unless [`planted::Bug::AgentKillIgnored`] is injected.
     recovered_runs: BTreeSet<String>,
     disk: disk::DiskState,
     processes: HashMap<String, ProcessOwner>,

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use master_common::resources::{Conversion, Resources, upgrade_resource};
-use planted::AgentBug;
+use planted::Bug;
 use proto::internal::{AcknowledgeOperationStatusMessage, ApplyOperationMessage, UpdateOperationStatusMessage};
 use proto::v1::{OperationState, OperationStatus, Resource, Uuid};
 use tokio::time::Instant;
@@ -223,7 +223,7 @@ impl Book {
             }
         }
         self.operations.uncreated = uncreated.into_iter().map(PathBuf::from).collect();
-        if AgentBug::VolumeWiped.is_injected() {
+        if Bug::AgentVolumeWiped.is_injected() {
             present.iter().for_each(|path| self.remove_volume(path.clone()));
             self.operations.uncreated = present;
         }

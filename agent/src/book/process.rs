@@ -1,7 +1,7 @@
 //! What supervisors report, and what it means for tasks and executors.
 
 use nix::sys::signal::Signal;
-use planted::AgentBug;
+use planted::Bug;
 use proto::v1::TaskState;
 use proto::v1::task_status::Reason;
 
@@ -45,7 +45,7 @@ impl Book {
             "lost a process: {text}"
         );
         match &owner.task {
-            Some(task) if AgentBug::TaskRestarted.is_injected() => {
+            Some(task) if Bug::AgentTaskRestarted.is_injected() => {
                 // A supervisor refuses to start in a directory that was used before. The write moves the removal
                 // ahead of the start; otherwise it would take the new supervisor's files.
                 if let Some(directory) = self.process_directory(process, &owner) {

@@ -1,6 +1,6 @@
 //! Puts the book together again after a restart of the agent, or of the host.
 
-use planted::AgentBug;
+use planted::Bug;
 use proto::v1::task_status::Reason;
 use proto::v1::{FrameworkInfo, TaskState};
 
@@ -118,7 +118,7 @@ impl Book {
             if !entry.completed || !self.task_index.contains_key(&key) {
                 self.task_index.insert(key, executor.clone());
             }
-            let is_ignored = AgentBug::ExitUnreported.is_injected();
+            let is_ignored = Bug::AgentExitUnreported.is_injected();
             if let (Some(process), false) = (&entry.process, entry.is_terminal() || is_ignored) {
                 self.processes.insert(process.clone(), owner(Some(task.clone())));
             }
@@ -128,7 +128,7 @@ impl Book {
                 self.effects.push(Effect::Kill { directory, grace_ms });
             }
         }
-        if AgentBug::KillIgnored.is_injected() {
+        if Bug::AgentKillIgnored.is_injected() {
             self.recovered_runs.insert(run.container_id.clone());
         }
         if let Some(known) = self.frameworks.get_mut(framework) {

@@ -4,7 +4,7 @@
 //! are sent. That is a property of those runs alone. Only a teardown says something about later launches, and only for
 //! as long as one can be in flight.
 
-use planted::AgentBug;
+use planted::Bug;
 
 use super::recent::Recent;
 use super::{Book, Effect};
@@ -53,7 +53,7 @@ impl Book {
         self.loose.retain(|(owner, _), _| owner != framework);
         let effects = self.effects.len();
         self.abandon_framework(framework);
-        if AgentBug::ProcessLeft.is_injected() {
+        if Bug::AgentProcessLeft.is_injected() {
             self.effects.truncate(effects);
         }
     }

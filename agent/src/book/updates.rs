@@ -1,7 +1,7 @@
 //! Status updates: made or taken over, kept, sent, retried, acknowledged; and what the end of a task entails.
 
 use bytes::Bytes;
-use planted::AgentBug;
+use planted::Bug;
 use proto::internal::{ExitedExecutorMessage, StatusUpdate, StatusUpdateAcknowledgementMessage, StatusUpdateMessage};
 use proto::v1::framework_info::capability::Type as FrameworkCapability;
 use proto::v1::task_status::{Reason, Source};
@@ -393,7 +393,7 @@ impl Book {
             status,
         };
         match &mut self.held_exits {
-            _ if AgentBug::ExecutorUnreported.is_injected() => {}
+            _ if Bug::AgentExecutorUnreported.is_injected() => {}
             Some(held) => held.push(message),
             None => self.tell_master(messages::EXITED_EXECUTOR, &message),
         }

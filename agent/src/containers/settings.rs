@@ -13,7 +13,6 @@ use crate::spec::reference::Reference;
 
 /// Settings for containers that containerd runs, and for container networks.
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub struct ContainerSettings {
     /// `--containerd`: its socket. Without it, containers of type DOCKER fail.
     pub containerd: Option<PathBuf>,

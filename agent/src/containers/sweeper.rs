@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::sync::mpsc::{self, RecvTimeoutError, SyncSender};
 use std::time::{Duration, Instant};
 
-use planted::AgentBug;
+use planted::Bug;
 
 use super::containerd::messages::Containers;
 use super::containerd::{CONTAINERS, Client};
@@ -110,7 +110,7 @@ impl Retries {
     }
 
     fn sweep(&mut self, leases: &Path, remove: impl Fn(&Lease) -> Result<(), String>) {
-        if AgentBug::ContainerLeft.is_injected() {
+        if Bug::AgentContainerLeft.is_injected() {
             return;
         }
         let mut directories = Vec::new();

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use recurring::RecurringBy;
+use seams::RecurringBy;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep};
 

@@ -6,7 +6,7 @@
 use std::sync::Arc;
 
 use arc_swap::ArcSwapOption;
-use audit::AuditLog;
+use authorization::audit::AuditLog;
 use authorization::{Acls, PrincipalCheck, Rights};
 use client::MasterList;
 use credentials::{BasicVerifier, basic_principal};

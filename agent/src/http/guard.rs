@@ -2,7 +2,7 @@
 //!
 //! Calls that this agent does not implement are judged too, so that they are guarded from the day it does.
 
-use audit::RequestAudit;
+use authorization::audit::RequestAudit;
 use authorization::{Action, Rights, process_user};
 use libprocess::HttpResponse;
 use proto::v1::agent::Call;

@@ -1,6 +1,4 @@
 //! Metrics that supervisors increment by writing their name to the agent's pipe.
-//!
-//! An agent of an earlier release takes the name for an unknown process and ignores it.
 
 /// An event that only a supervisor sees.
 #[derive(Clone, Copy, Debug)]

@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use anyhow::{Result, anyhow};
 use chaos::history::History;
-use planted::Defect;
+use planted::Bug;
 use rand::SeedableRng;
 use rand::rngs::StdRng;
 
@@ -45,7 +45,7 @@ const PANIC_MARK: &str = "panic of the product: ";
 ///
 /// # Errors
 /// The harness failed, or panicked.
-pub(crate) fn run_alone(request: &Request, bug: Option<Defect>) -> Result<(Report, Option<History>)> {
+pub(crate) fn run_alone(request: &Request, bug: Option<Bug>) -> Result<(Report, Option<History>)> {
     seed_everything(request.seed);
     planted::inject(bug);
     let panicked: Arc<Mutex<Option<(bool, String)>>> = Arc::default();

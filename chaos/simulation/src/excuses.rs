@@ -80,9 +80,6 @@ excuses! {
     ONLY_MASTER = "image-of-the-only-master",
         "A cluster of one master goes back to the time of its image.",
         &[HISTORY, LIFECYCLE], "what changed after the image was taken", "the moment of the rollback";
-    REPEATED_ID = "repeated-id",
-        "even after an undetected rollback | cluster version 20",
-        &[HISTORY, TASKS_SURVIVE], "a cluster of an earlier version", "from when it gives an id again";
     SECOND_BOOTSTRAP = "second-bootstrap",
         "masters with empty directories and no other member in their flags bootstrap a second cluster",
         &[RECOVERS, MASTER_LIVES], "each master of that cluster", "while it has that cluster's id";

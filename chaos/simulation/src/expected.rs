@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use chaos::check::RULES;
-use chaos::fault::AnyFault;
+use chaos::fault::FaultKind;
 use chaos::lifecycle::{Check, Operation};
 
 use crate::plan::kinds_or_all;
@@ -80,7 +80,7 @@ const NOT_COUNTED: &[&str] = &[
 ];
 
 /// What was never reached. `kinds` are the faults there were to draw from, all if empty.
-pub(crate) fn missing(coverage: &BTreeMap<String, u64>, kinds: &[AnyFault]) -> Vec<String> {
+pub(crate) fn missing(coverage: &BTreeMap<String, u64>, kinds: &[FaultKind]) -> Vec<String> {
     let reached = |name: &String| coverage.get(name).is_some_and(|count| *count > 0);
     let mut names = Vec::from_iter(kinds_or_all(kinds).iter().map(|kind| format!("fault/{kind}")));
     if kinds.is_empty() {

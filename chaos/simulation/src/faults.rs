@@ -12,7 +12,7 @@ mod restore;
 mod series;
 
 use anyhow::Result;
-use chaos::fault::{AnyFault, FaultKind};
+use chaos::fault::FaultKind;
 use chaos::history::{FaultRecord, Record};
 use replicated_log::Control;
 
@@ -69,7 +69,7 @@ enum Undo {
 #[derive(Debug)]
 pub(crate) struct Active {
     number: u64,
-    pub(crate) kind: AnyFault,
+    pub(crate) kind: FaultKind,
     targets: Vec<HostId>,
     until: u64,
     undo: Vec<Undo>,
@@ -150,7 +150,7 @@ impl Faults {
         }
     }
 
-    fn is_pending(&self, kind: AnyFault) -> bool {
+    fn is_pending(&self, kind: FaultKind) -> bool {
         self.pending.iter().any(|(fault, _)| fault.kind == kind)
     }
 }
@@ -205,7 +205,7 @@ impl Run {
 
     fn make_copies(&mut self) -> Result<()> {
         self.members().into_iter().for_each(|host| self.take_image(host));
-        match self.faults.is_pending(AnyFault::ForgottenProcess) && self.plan.operations().is_none() {
+        match self.faults.is_pending(FaultKind::ForgottenProcess) && self.plan.operations().is_none() {
             true => self.back_up(),
             false => Ok(()),
         }
@@ -235,7 +235,7 @@ impl Run {
         let (number, members) = (self.faults.next_number, self.members());
         let fault = Fault {
             number,
-            kind: AnyFault::Basic(kind),
+            kind,
             at: 0,
             trigger: None,
             lasts: 0,
@@ -250,7 +250,7 @@ impl Run {
         self.faults.next_number += 1;
         let change = Active {
             number: self.faults.next_number,
-            kind: AnyFault::Basic(kind),
+            kind,
             targets: vec![host],
             until: now_micros(),
             undo: Vec::new(),
@@ -301,7 +301,7 @@ impl Run {
         let record = FaultRecord {
             at: now_micros(),
             number: fault.number,
-            kind: fault.kind.recorded_as(),
+            kind: fault.kind,
             targets: fault.targets.iter().map(|host| self.net.name(*host)).collect(),
             detail: format!("{} {detail}", fault.kind),
             ended,
@@ -314,24 +314,14 @@ impl Run {
 
     fn has_recovered_from(&self, fault: &Active) -> bool {
         use FaultKind as K;
-        let stops_masters = matches!(
-            fault.kind.recorded_as(),
-            K::Kill
-                | K::KillAll
-                | K::Stop
-                | K::Upgrade
-                | K::DiskLost
-                | K::DiskError
-                | K::Wipe
-                | K::Corrupt
-                | K::AddMember
-                | K::RemoveMember
-                | K::ReplaceMember
-        );
+        let stops_masters = fault.kind.damages_master()
+            || fault.kind.replaces_member()
+            || matches!(fault.kind, K::Kill | K::KillAll | K::Stop | K::Upgrade | K::HoldVersion)
+            || matches!(fault.kind, K::DiskLost | K::DiskError | K::AddMember | K::RemoveMember);
         let mut masters = fault.targets.iter().filter(|host| self.hosts.machines.contains(host));
         let is_succession = |(host, _): &(HostId, HostId)| fault.targets.contains(host);
         let awaits_successor =
-            fault.kind == AnyFault::ForgottenProcess && self.faults.successions.iter().any(is_succession);
+            fault.kind == FaultKind::ForgottenProcess && self.faults.successions.iter().any(is_succession);
         !awaits_successor && (!stops_masters || masters.all(|host| self.is_settled(*host)))
     }
 

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use chaos::fault::AnyFault;
+use chaos::fault::FaultKind;
 use chaos::workload::Workload;
 
 use crate::checks::{
@@ -160,8 +160,12 @@ pub(crate) const ALL: &[Guarantee] = &[
 ];
 
 impl Guarantee {
-    pub(crate) fn faults(&self) -> Vec<AnyFault> {
-        AnyFault::all().filter(|it| self.faults.contains(&it.name())).collect()
+    pub(crate) fn faults(&self) -> Vec<FaultKind> {
+        FaultKind::ALL
+            .iter()
+            .copied()
+            .filter(|it| self.faults.contains(&it.name()))
+            .collect()
     }
 
     fn counter(&self, column: &str) -> String {
@@ -237,7 +241,7 @@ mod tests {
                 "{row}"
             );
             assert_eq!(guarantee.faults().len(), guarantee.faults.len(), "{row}");
-            guarantee.bug.parse::<planted::Defect>().unwrap();
+            guarantee.bug.parse::<planted::Bug>().unwrap();
             let listed = format!("\"{}\"", guarantee.bug);
             assert!(
                 include_str!("../../../tools/xtask/src/simulate.rs").contains(&listed),

@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use anyhow::{Result, bail};
 use chaos::history::Recorder;
 use chaos::hollow::Fleet;
-use chaos::workload::{Options, Running, Workload, World, ZkOptions, ZkWorkload, fleet};
+use chaos::workload::{Options, Running, Workload, World, ZkOptions, fleet};
 use client::{LeaderFinder, MasterList};
 use seams::Seams;
 use tokio::sync::oneshot;
@@ -40,7 +40,7 @@ pub(crate) struct Load {
     agents: usize,
     scale: f64,
     workloads: Vec<Workload>,
-    zk_workloads: Vec<ZkWorkload>,
+    zk_workloads: Vec<Workload>,
     zk_options: ZkOptions,
     imports: bool,
     checkpoint: bool,
@@ -158,7 +158,9 @@ impl Load {
             self.spawn(scheduler, workload.run(self.world.clone(), options))?;
         }
         for workload in &self.zk_workloads {
-            self.spawn(scheduler, workload.run(self.world.clone(), self.zk_options.clone()))?;
+            let mut options = workload.options();
+            options.zookeeper = self.zk_options.clone();
+            self.spawn(scheduler, workload.run(self.world.clone(), options))?;
         }
         Ok(())
     }

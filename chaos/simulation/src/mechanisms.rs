@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use chaos::fault::{AnyFault, FaultKind};
+use chaos::fault::FaultKind;
 use serde::{Deserialize, Serialize};
 
 use crate::coverage::Counters;
@@ -15,40 +15,40 @@ const WINDOW: u64 = SECOND;
 /// The beginning of the names of the pairs' counters.
 const MET: &str = "met/";
 
-macro_rules! mechanisms {
-    ($($kind:ident = $name:literal,)*) => {
-        #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-        pub(crate) enum Mechanism { $($kind,)* }
-
-        const NAMES: &[&str] = &[$($name,)*];
-    };
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, strum::IntoStaticStr, strum::VariantNames)]
+#[strum(serialize_all = "kebab-case")]
+pub(crate) enum Mechanism {
+    Election,
+    Handover,
+    Repair,
+    Scrub,
+    Snapshot,
+    SnapshotTransfer,
+    Promotion,
+    Swap,
+    Removal,
+    Restore,
+    VersionRaise,
+    #[strum(serialize = "hold-or-pause")]
+    Control,
+    Restart,
+    PowerLoss,
+    #[strum(serialize = "paused-process")]
+    Pause,
+    Partition,
+    BadLink,
+    #[strum(serialize = "partial-failure")]
+    Partial,
+    DiskFault,
+    Damage,
+    #[strum(serialize = "clock-fault")]
+    Clock,
+    Mistake,
+    #[strum(serialize = "agent-or-framework-fault")]
+    AgentFault,
 }
 
-mechanisms! {
-    Election = "election",
-    Handover = "handover",
-    Repair = "repair",
-    Scrub = "scrub",
-    Snapshot = "snapshot",
-    SnapshotTransfer = "snapshot-transfer",
-    Promotion = "promotion",
-    Swap = "swap",
-    Removal = "removal",
-    Restore = "restore",
-    VersionRaise = "version-raise",
-    Control = "hold-or-pause",
-    Restart = "restart",
-    PowerLoss = "power-loss",
-    Pause = "paused-process",
-    Partition = "partition",
-    BadLink = "bad-link",
-    Partial = "partial-failure",
-    DiskFault = "disk-fault",
-    Damage = "damage",
-    Clock = "clock-fault",
-    Mistake = "mistake",
-    AgentFault = "agent-or-framework-fault",
-}
+const NAMES: &[&str] = <Mechanism as strum::VariantNames>::VARIANTS;
 
 /// Those at whose steps faults strike.
 pub(crate) const TRIGGERS: [Mechanism; 8] = {
@@ -67,45 +67,56 @@ pub(crate) const TRIGGERS: [Mechanism; 8] = {
 
 impl Mechanism {
     pub(crate) fn name(self) -> &'static str {
-        NAMES[self as usize]
+        self.into()
     }
 
     /// The class of a fault. `None` for a request, which counts when the product acts on it.
-    pub(crate) fn of(fault: AnyFault) -> Option<Mechanism> {
-        use {AnyFault as F, FaultKind as K, Mechanism as M};
+    pub(crate) fn of(fault: FaultKind) -> Option<Mechanism> {
+        use {FaultKind as K, Mechanism as M};
         Some(match fault {
-            F::Basic(K::AddMember | K::RemoveMember | K::ReplaceMember | K::Transfer | K::Snapshot)
-            | F::Restore
-            | F::ReplaceAllMasters => {
+            K::AddMember
+            | K::RemoveMember
+            | K::ReplaceMember
+            | K::Transfer
+            | K::Snapshot
+            | K::Restore
+            | K::ReplaceAllMasters => {
                 return None;
             }
-            F::Basic(K::Kill | K::KillAll | K::Stop | K::Upgrade) => M::Restart,
-            F::Basic(K::DiskLost) | F::HostOutage => M::PowerLoss,
-            F::Basic(K::Pause) => M::Pause,
-            F::Basic(K::Delay | K::Loss | K::Duplicate | K::Reorder | K::Reset) => M::BadLink,
-            F::Basic(K::DiskError | K::DiskFull | K::DiskSlow) => M::DiskFault,
-            F::Basic(K::Wipe | K::Corrupt) | F::DamagedEntries | F::LatentDamage | F::FlippedMemory => M::Damage,
-            F::Basic(K::ClockJump | K::ClockSkew) => M::Clock,
-            F::Basic(K::AgentKill | K::AgentPause | K::FrameworkKill) => M::AgentFault,
-            F::Basic(_) | F::IsolatedMasters => M::Partition,
-            F::Partial(_) => M::Partial,
-            F::HoldVersion | F::PauseAutopilot => M::Control,
+            K::Kill | K::KillAll | K::Stop | K::Upgrade => M::Restart,
+            K::DiskLost | K::HostOutage => M::PowerLoss,
+            K::Pause => M::Pause,
+            K::Delay | K::Loss | K::Duplicate | K::Reorder | K::Reset => M::BadLink,
+            K::DiskError | K::DiskFull | K::DiskSlow => M::DiskFault,
+            K::Wipe | K::Corrupt | K::DamagedEntries | K::LatentDamage | K::FlippedMemory => M::Damage,
+            K::ClockJump | K::ClockSkew => M::Clock,
+            K::AgentKill | K::AgentPause | K::FrameworkKill => M::AgentFault,
+            _ if fault.is_basic() || fault == K::IsolatedMasters => M::Partition,
+            _ if fault.is_partial() => M::Partial,
+            K::HoldVersion | K::PauseAutopilot => M::Control,
             _ => M::Mistake,
         })
     }
 
     /// Whether a run with these faults is likely to set it to work.
-    pub(crate) fn may_follow(self, plan: &Plan, faults: &[AnyFault]) -> bool {
+    pub(crate) fn may_follow(self, plan: &Plan, faults: &[FaultKind]) -> bool {
         use {FaultKind as K, Mechanism as M};
-        let has = |kinds: &[K]| faults.iter().any(|fault| kinds.contains(&fault.recorded_as()));
+        let has = |kinds: &[K]| faults.iter().any(|fault| kinds.contains(fault));
         match self {
-            M::Handover => has(&[K::Transfer, K::Stop, K::Upgrade, K::DiskFull, K::DiskSlow]),
-            M::Repair => has(&[K::Wipe, K::Corrupt]),
+            M::Handover => has(&[
+                K::Transfer,
+                K::Stop,
+                K::Upgrade,
+                K::HoldVersion,
+                K::DiskFull,
+                K::DiskSlow,
+            ]),
+            M::Repair => faults.iter().any(|it| it.damages_master()),
             M::Snapshot => has(&[K::Snapshot]) || plan.snapshot_every <= 100,
             M::SnapshotTransfer => plan.snapshot_every <= 30 && plan.topology.members() > 1,
-            M::Promotion => has(&[K::AddMember, K::ReplaceMember]),
+            M::Promotion => has(&[K::AddMember]) || faults.iter().any(|it| it.replaces_member()),
             M::Swap => plan.topology.spares > 0 && plan.is_long(),
-            M::Restore => faults.contains(&AnyFault::Restore),
+            M::Restore => faults.contains(&FaultKind::Restore),
             _ => true,
         }
     }

@@ -1,8 +1,9 @@
 //! [Partial failures](chaos::partial): beside other faults, or alone in a trial, where their bounds apply.
 
 use anyhow::Result;
+use chaos::fault::FaultKind;
 use chaos::lifecycle::Fleet;
-use chaos::partial::{self, Fault, Kind, Node, Settings, Site};
+use chaos::partial::{self, Fault, Node, Settings, Site};
 use futures_util::future::{BoxFuture, try_join_all};
 use tokio::sync::{mpsc, oneshot};
 
@@ -13,15 +14,15 @@ use crate::random::{self, Random};
 use crate::run::Run;
 
 /// The faults of a trial, with their weights.
-const KINDS: [(Kind, usize); 8] = [
-    (Kind::OneWay, 5),
-    (Kind::OnePort, 6),
-    (Kind::Forgotten, 2),
-    (Kind::LargePackets, 4),
-    (Kind::FirstNameServer, 1),
-    (Kind::AllNameServers, 1),
-    (Kind::Descriptors, 2),
-    (Kind::Inodes, 1),
+const KINDS: [(FaultKind, usize); 8] = [
+    (FaultKind::OneWay, 5),
+    (FaultKind::OnePort, 6),
+    (FaultKind::Forgotten, 2),
+    (FaultKind::LargePackets, 4),
+    (FaultKind::FirstNameServer, 1),
+    (FaultKind::AllNameServers, 1),
+    (FaultKind::Descriptors, 2),
+    (FaultKind::Inodes, 1),
 ];
 /// The number of a trial's fault, which no other has.
 const TRIAL: u64 = u64::MAX;
@@ -64,7 +65,7 @@ impl Site for SimulatedSite {
 }
 
 impl Run {
-    pub(crate) fn draw_partial(&self, kind: Kind, random: &mut Random) -> Fault {
+    pub(crate) fn draw_partial(&self, kind: FaultKind, random: &mut Random) -> Fault {
         let masters = self.members().last().map_or(0, |last| last + 1).max(2);
         let settings = Settings::new(random.next_u64(), masters, self.hosts.agents.len().max(1), Vec::new());
         Fault::overlapping(kind, self.leader().unwrap_or(0), &settings)
@@ -82,7 +83,7 @@ impl Run {
         for node in nodes
             .iter()
             .flatten()
-            .filter(|node| fault.kind() == Kind::Inodes && fault.hits(**node))
+            .filter(|node| fault.kind() == FaultKind::Inodes && fault.hits(**node))
         {
             match *node {
                 Node::Master(host) => self.machines[host].store.set_full(is_active),

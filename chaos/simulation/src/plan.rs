@@ -8,9 +8,9 @@ mod topology;
 use std::ops::Range;
 use std::time::Duration;
 
-use chaos::fault::{AnyFault, FaultKind};
+use chaos::fault::FaultKind;
 use chaos::lifecycle::{Operation, Settings};
-use chaos::workload::{Workload, ZkWorkload};
+use chaos::workload::Workload;
 
 pub(crate) use self::faults::{Fault, Span, Tempo, kinds_or_all};
 pub(crate) use self::topology::{Hosts, Topology};
@@ -80,7 +80,7 @@ pub(crate) struct Plan {
     /// What uses the cluster.
     pub(crate) workloads: Vec<Workload>,
     /// The workloads of the ZooKeeper store, which is off if there are none.
-    pub(crate) zk_workloads: Vec<ZkWorkload>,
+    pub(crate) zk_workloads: Vec<Workload>,
     /// Whether the cluster begins with the state of another one.
     pub(crate) imports: bool,
     /// Whether tasks survive that their agent is away.
@@ -93,7 +93,7 @@ pub(crate) struct Plan {
 
 impl Plan {
     /// The plan of a seed. `masters` overrides the voters that it draws; faults are drawn from `kinds`.
-    pub(crate) fn of(seed: u64, masters: Option<usize>, kinds: &[AnyFault]) -> Plan {
+    pub(crate) fn of(seed: u64, masters: Option<usize>, kinds: &[FaultKind]) -> Plan {
         let mut random = random::stream(seed, "plan");
         let mut topology = Topology::draw(seed, masters);
         let (real_agents, count) = match random.between(1, 100) {
@@ -148,7 +148,7 @@ impl Plan {
             plan.imports = count == 0 && random.percent(IMPORTS_PERCENT);
         }
         (plan.faults, plan.fault_phase) = faults::draw(&plan, kinds);
-        if plan.has_fault(AnyFault::ReplaceAllMasters) {
+        if plan.has_fault(FaultKind::ReplaceAllMasters) {
             plan.topology.idle += plan.topology.voters;
         }
         plan
@@ -158,18 +158,14 @@ impl Plan {
         self.topology.hosts()
     }
 
-    pub(crate) fn has_fault(&self, kind: AnyFault) -> bool {
+    pub(crate) fn has_fault(&self, kind: FaultKind) -> bool {
         self.faults.iter().any(|fault| fault.kind == kind)
     }
 
     /// The machines in the `--master` of the real agents and of the canary. Where these always run, and masters only move in
     /// order, they have to learn the others.
     pub(crate) fn configured_masters(&self) -> Range<HostId> {
-        let abrupt = [
-            AnyFault::ForgottenProcess,
-            AnyFault::Restore,
-            AnyFault::Basic(FaultKind::RemoveMember),
-        ];
+        let abrupt = [FaultKind::ForgottenProcess, FaultKind::Restore, FaultKind::RemoveMember];
         match self.real_agents {
             RealAgents::Canary(_) if !abrupt.into_iter().any(|kind| self.has_fault(kind)) => 0..self.topology.members(),
             _ => self.hosts().machines,
@@ -230,10 +226,10 @@ fn operations(seed: u64, has_relays: bool) -> Settings {
     settings
 }
 
-fn zk_workloads(seed: u64) -> Vec<ZkWorkload> {
+fn zk_workloads(seed: u64) -> Vec<Workload> {
     let mut random = random::stream(seed, "zookeeper");
     let has_store = random.percent(STORE_PERCENT);
-    let all = ZkWorkload::ALL.iter().copied();
+    let all = Workload::ALL.iter().copied().filter(|it| it.needs_store());
     all.filter(|_| has_store && random.percent(ZK_WORKLOAD_PERCENT))
         .collect()
 }
@@ -270,7 +266,7 @@ mod tests {
 
     #[test]
     fn only_the_selected_faults_are_drawn() {
-        let kinds = [AnyFault::OldImage, AnyFault::Restore];
+        let kinds = [FaultKind::OldImage, FaultKind::Restore];
         let faults = Vec::from_iter((0..300).flat_map(|seed| Plan::of(seed, None, &kinds).faults));
         assert!(!faults.is_empty() && faults.iter().all(|fault| kinds.contains(&fault.kind)));
     }

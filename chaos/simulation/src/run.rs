@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 use chaos::conditions::Conditions;
-use chaos::fault::AnyFault;
+use chaos::fault::FaultKind;
 use chaos::history::{FORMAT, History, Record, Recorder};
 use seams::Seams;
 use serde::{Deserialize, Serialize};
@@ -50,7 +50,7 @@ pub(crate) struct Request {
     /// Masters, if the seed is not to decide.
     pub(crate) masters: Option<usize>,
     /// Faults to draw from; all if empty.
-    pub(crate) kinds: Vec<AnyFault>,
+    pub(crate) kinds: Vec<FaultKind>,
     /// Numbers of the only faults to inject.
     pub(crate) only: Option<Vec<u64>>,
     /// The only checks whose violations count; all if empty.
@@ -284,6 +284,6 @@ fn baseline(plan: &Plan) -> Conditions {
     let mut conditions =
         Conditions::slow(2 * one_way, Duration::from_micros(plan.sync_max)).fixed_timers(plan.timers.is_some());
     // Such a master restarts whenever it notices, at a time that the history does not state.
-    conditions.erratic = plan.has_fault(AnyFault::FlippedMemory);
+    conditions.erratic = plan.has_fault(FaultKind::FlippedMemory);
     conditions
 }

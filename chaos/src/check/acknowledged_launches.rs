@@ -412,13 +412,13 @@ mod tests {
     #[test]
     fn an_outage_makes_a_task_unreachable_only_until_its_agent_is_back() {
         let mut story = running();
-        story.saw("harness", Note::AgentAway { host: "a".into() }.to_sight());
+        story.saw("harness", Sight::Note(Note::AgentAway { host: "a".into() }));
         assert_eq!(lose(story.clone(), "TASK_UNREACHABLE"), Some(vec!["agent-lost"]));
         assert_eq!(lose(story.clone(), "TASK_LOST"), None);
         let mut volatile = story.clone();
-        volatile.saw("harness", Note::NoCheckpoint { framework: "f".into() }.to_sight());
+        volatile.saw("harness", Sight::Note(Note::NoCheckpoint { framework: "f".into() }));
         assert_eq!(lose(volatile, "TASK_LOST"), Some(vec!["agent-lost"]));
-        story.saw("harness", Note::AgentBack { host: "a".into() }.to_sight());
+        story.saw("harness", Sight::Note(Note::AgentBack { host: "a".into() }));
         story.now += 60_000_000;
         story.read_task("t", "TASK_UNREACHABLE");
         held(&story.judge(&RULE), 1);
@@ -431,7 +431,7 @@ mod tests {
     fn a_launch_that_crosses_the_report_of_its_returning_agent_is_gone_only_if_it_is_killed() {
         let mut story = launched();
         story.saw("a", Story::registered());
-        story.saw("harness", Note::AgentAway { host: "a".into() }.to_sight());
+        story.saw("harness", Sight::Note(Note::AgentAway { host: "a".into() }));
         story.event(2, "TASK_UPDATED", "f/t", "TASK_UNREACHABLE");
         story.saw("a", Story::started());
         story.event(3, "TASK_UPDATED", "f/t", "TASK_GONE");

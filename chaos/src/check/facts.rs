@@ -5,7 +5,6 @@ use std::collections::BTreeMap;
 use crate::history::note::{self, Note};
 use crate::history::{
     Call, Coverage, FaultRecord, History, Micros, Operation, Outcome, Phase, Record, ReplicaSample, Run, Seen, Sight,
-    zookeeper,
 };
 
 /// Something of a history, and the number of its line, counted from 1.
@@ -108,13 +107,15 @@ impl<'a> Facts<'a> {
 
     /// Sights with their time, observer and line, except notes and those of ZooKeeper clients.
     pub(super) fn sights(&self) -> impl Iterator<Item = (usize, &'a Seen, &'a Sight)> {
-        let is_other = |event: &str| [zookeeper::EVENT, note::EVENT].contains(&event);
         let all = self.seen.iter().map(|seen| (seen.line, seen.is, &seen.is.what));
-        all.filter(move |(.., sight)| !matches!(sight, Sight::StreamEvent { event, .. } if is_other(event)))
+        all.filter(|(.., sight)| !matches!(sight, Sight::Note(_) | Sight::ZooKeeper { .. }))
     }
 
     pub(crate) fn notes(&self) -> impl Iterator<Item = (Micros, Note)> {
-        let note = |seen: &At<'_, Seen>| Some((seen.is.at, Note::of(&seen.is.what)?));
+        let note = |seen: &At<'_, Seen>| match &seen.is.what {
+            Sight::Note(note) => Some((seen.is.at, note.clone())),
+            _ => None,
+        };
         self.seen.iter().filter_map(note)
     }
 

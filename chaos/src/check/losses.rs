@@ -16,7 +16,7 @@ use super::facts::Facts;
 use super::starvation::Starvation;
 use super::tasks::{Class, TaskKey, agents_that_write, class, ended_frameworks, outages, reports, statements, updates};
 use crate::conditions::Conditions;
-use crate::fault::{AnyFault, FaultKind};
+use crate::fault::FaultKind;
 use crate::history::note::Note;
 use crate::history::{FaultRecord, Micros, Operation, Sight};
 use crate::hollow::SHUT_DOWN;
@@ -130,10 +130,11 @@ impl<'a> Losses<'a> {
             writers,
             faults: faults(facts),
             agent_faults: periods(facts, |it| {
-                matches!(
-                    it.kind,
-                    FaultKind::AgentKill | FaultKind::AgentPause | FaultKind::PartitionClients
-                )
+                it.kind.cuts_off_clients()
+                    || matches!(
+                        it.kind,
+                        FaultKind::AgentKill | FaultKind::AgentPause | FaultKind::Restore
+                    )
             }),
             unrecorded: (
                 is_foreign,
@@ -240,9 +241,11 @@ fn agents<'a>(facts: &Facts<'a>) -> BTreeMap<&'a str, Agent<'a>> {
 }
 
 fn faults(facts: &Facts<'_>) -> Vec<Range<Micros>> {
-    let is_harmless = |fault: &FaultRecord| match fault.kind {
-        FaultKind::FrameworkKill => !fault.detail.starts_with(AnyFault::Overload.name()),
-        kind => matches!(kind, FaultKind::ClockJump | FaultKind::ClockSkew),
+    let is_harmless = |fault: &FaultRecord| {
+        matches!(
+            fault.kind,
+            FaultKind::FrameworkKill | FaultKind::ClockJump | FaultKind::ClockSkew
+        )
     };
     let rollbacks = super::parts::rollbacks(facts).into_iter().map(|it| it.began..it.ended);
     let starved = Starvation::of(facts).0;

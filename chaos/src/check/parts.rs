@@ -14,14 +14,14 @@ use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
-use zk_client::Code;
+use zookeeper_protocol::client::Code;
 
 use super::facts::Facts;
 use super::liveness;
 use super::losses::Losses;
 use super::tasks::{Class, TaskKey, class, stream_subject};
-use crate::history::note::{self, Note};
-use crate::history::zookeeper::{self, Observation};
+use crate::history::note::Note;
+use crate::history::zookeeper::Observation;
 use crate::history::{Call, Coverage, History, Micros, Operation, Outcome, Phase, Record, Rollback, Seen, Sight};
 use crate::workload::upkeep;
 
@@ -253,13 +253,11 @@ impl<'a> After<'a> {
 
     fn keeps_sight(&mut self, seen: &Seen) -> bool {
         let begins = match &seen.what {
-            Sight::StreamEvent { event, .. } if event == note::EVENT => {
-                return !matches!(Note::of(&seen.what), Some(Note::Expects { call, .. }) if self.calls.contains(&call));
-            }
-            Sight::StreamEvent { event, state, .. } if event == zookeeper::EVENT => match serde_json::from_str(state) {
+            Sight::Note(note) => return !matches!(note, Note::Expects { call, .. } if self.calls.contains(call)),
+            Sight::ZooKeeper { what, .. } => match what {
                 // The backup may be older than the workload's nodes.
-                Ok(Observation::Unexpected(code)) if code == Code::NO_NODE.to_string() => return false,
-                Ok(Observation::Opened { sent, .. }) => sent > self.lost.end,
+                Observation::Unexpected(code) if code.starts_with(&Code::NO_NODE.to_string()) => return false,
+                Observation::Opened { sent, .. } => *sent > self.lost.end,
                 _ => false,
             },
             Sight::StreamEvent { .. } => false,
@@ -364,7 +362,7 @@ mod tests {
     fn a_long_chain_of_lost_compare_and_sets_is_decided() {
         let swap = |story: &mut Story, from: String, to: String| {
             let call = story.write("r", &to);
-            story.saw("harness", Note::Expects { call, value: from }.to_sight());
+            story.saw("harness", Sight::Note(Note::Expects { call, value: from }));
             call
         };
         let mut story = restored(|story| {
@@ -434,11 +432,11 @@ mod tests {
         for (is_back, expected) in [(false, &[][..]), (true, &REGISTERS)] {
             let mut story = Story::default();
             story.saw("a", Story::registered());
-            story.saw("harness", Note::AgentAway { host: "a".into() }.to_sight());
+            story.saw("harness", Sight::Note(Note::AgentAway { host: "a".into() }));
             let call = story.write("reservation/a/role", "1");
             story.ok(call, "");
             if is_back {
-                story.saw("harness", Note::AgentBack { host: "a".into() }.to_sight());
+                story.saw("harness", Sight::Note(Note::AgentBack { host: "a".into() }));
             }
             story.now += 2;
             story.record(Rollback::new(story.now - 1, story.now, story.now).into());

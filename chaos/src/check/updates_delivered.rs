@@ -188,9 +188,9 @@ mod tests {
         let left = || Some(Sight::Disconnected { framework: "f".into() });
         assert_eq!(violated(&judge(None, left())).len(), 1);
         assert_eq!(judge(left(), None), Finding::NothingToCheck);
-        let paused = Note::AgentAway { host: "a".into() }.to_sight();
+        let paused = Sight::Note(Note::AgentAway { host: "a".into() });
         assert_eq!(judge(Some(paused), None), Finding::NothingToCheck);
-        let starved = Note::Starved { since: 0 }.to_sight();
+        let starved = Sight::Note(Note::Starved { since: 0 });
         assert!(matches!(judge(None, Some(starved)), Finding::Undecided { .. }));
     }
 

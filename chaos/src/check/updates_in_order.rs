@@ -195,7 +195,7 @@ mod tests {
             }
             register(&mut story, leader);
             let (agent, framework, task) = (agent.into(), "f".into(), task.into());
-            story.saw("a", Note::DenialIgnored { agent, framework, task }.to_sight());
+            story.saw("a", Sight::Note(Note::DenialIgnored { agent, framework, task }));
             story.report("a", "t", "TASK_STARTING", "u2");
             story.saw("s", Story::updated("t", "TASK_STARTING", "u2"));
             let mut judgements = crate::check::judge(&story.history()).into_iter();

@@ -24,7 +24,6 @@ pub struct Verdict {
 
 /// A verdict, and what the check has excused.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Judgement {
     /// The verdict.
     pub verdict: Verdict,

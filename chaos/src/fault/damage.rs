@@ -4,7 +4,6 @@ const BLOCK_BYTES: usize = 4096;
 
 /// A kind of damage.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum FileDamage {
     /// One bit is flipped.
     FlippedBit,

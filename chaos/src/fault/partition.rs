@@ -2,7 +2,6 @@
 
 /// Which masters do not reach which. Masters are named by their position in an order that the harness draws.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum PartialPartition {
     /// The first reaches only the second.
     OnePeer,

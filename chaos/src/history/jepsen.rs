@@ -111,7 +111,7 @@ mod tests {
         let lost = story.write("r", "a\"b");
         story.unknown(lost);
         let (call, value) = (story.write("r", "c"), String::new());
-        story.saw("harness", Note::Expects { call, value }.to_sight());
+        story.saw("harness", crate::history::Sight::Note(Note::Expects { call, value }));
         story.refused(call);
         story.read("other", "d");
         let history = story.history();

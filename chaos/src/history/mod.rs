@@ -12,15 +12,17 @@ mod jepsen;
 pub(crate) mod note;
 mod reader;
 mod recorder;
+mod stored;
 pub(crate) mod zookeeper;
 
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-pub use self::note::Rollback;
+pub use self::note::{Note, Rollback};
 pub use self::reader::{History, HistoryError};
 pub use self::recorder::{CallId, Progress, Recorder};
+pub use self::zookeeper::Observation;
 use crate::fault::FaultKind;
 
 /// Microseconds since the run began.
@@ -252,7 +254,7 @@ pub struct Seen {
 
 /// What can be seen.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(tag = "sight", rename_all = "snake_case")]
+#[serde(remote = "Self", tag = "sight", rename_all = "snake_case")]
 pub enum Sight {
     /// A framework is subscribed.
     Subscribed {
@@ -375,7 +377,7 @@ pub enum Sight {
         /// For a fresh state: every task, `framework/task`, with its state `TASK_…`.
         tasks: BTreeMap<String, String>,
     },
-    /// An event of the operator event stream or, with the event `ZOOKEEPER`, an observation of a ZooKeeper client.
+    /// An event of the operator event stream.
     StreamEvent {
         /// Its position.
         position: u64,
@@ -385,6 +387,19 @@ pub enum Sight {
         subject: String,
         /// The state of a task, else empty.
         state: String,
+    },
+    /// A fact that the harness adds for the checkers.
+    #[serde(skip)]
+    Note(Note),
+    /// An observation of a ZooKeeper client.
+    #[serde(skip)]
+    ZooKeeper {
+        /// Its session.
+        session: String,
+        /// The latest zxid that it knows.
+        zxid: u64,
+        /// What it has observed.
+        what: Observation,
     },
 }
 

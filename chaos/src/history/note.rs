@@ -1,16 +1,16 @@
-//! Facts that the harness adds for the checkers. [`Record`] and [`Sight`] are released and cannot gain a variant, so each
-//! note is stored as a stream event of the type `NOTE`, with the note as JSON in its state. Earlier releases skip these.
+//! Facts that the harness adds for the checkers.
 
 use serde::{Deserialize, Serialize};
 
 use super::{Micros, Record, Seen, Sight};
 
-pub(crate) const EVENT: &str = "NOTE";
 pub(crate) const OBSERVER: &str = "harness";
 
+/// A fact that no client can see.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub(crate) enum Note {
+#[expect(missing_docs, reason = "the comment of each variant explains its fields")]
+pub enum Note {
     /// The write with this id is a compare-and-set: it is rejected unless the register holds `value`.
     Expects { call: u64, value: String },
     /// This framework's tasks are lost whenever their agent disconnects.
@@ -29,6 +29,9 @@ pub(crate) enum Note {
     Starved { since: Micros },
     /// See [`Rollback`].
     Rollback(Rollback),
+    /// One that a later release has written. The checkers skip it.
+    #[serde(untagged)]
+    Unknown(serde_json::Value),
 }
 
 /// The cluster's state went back, as by a restore. The checkers judge the history before it, and again after it.
@@ -68,26 +71,7 @@ impl From<Rollback> for Record {
         Record::Seen(Seen {
             at: rollback.began,
             observer: OBSERVER.to_owned(),
-            what: Note::Rollback(rollback).to_sight(),
+            what: Sight::Note(Note::Rollback(rollback)),
         })
-    }
-}
-
-impl Note {
-    pub(crate) fn to_sight(&self) -> Sight {
-        Sight::StreamEvent {
-            position: 0,
-            event: EVENT.to_owned(),
-            subject: String::new(),
-            state: serde_json::json!(self).to_string(),
-        }
-    }
-
-    /// `None` for other sights, and for the notes of later releases.
-    pub(crate) fn of(sight: &Sight) -> Option<Note> {
-        match sight {
-            Sight::StreamEvent { event, state, .. } if event == EVENT => serde_json::from_str(state).ok(),
-            _ => None,
-        }
     }
 }

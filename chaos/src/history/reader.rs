@@ -3,6 +3,7 @@
 use std::io::{self, BufRead, Write};
 
 use super::{FORMAT, Record, RemarkKind, Run};
+use crate::fault::FaultKind;
 
 /// A whole history in memory, in the order in which it was written.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -52,7 +53,14 @@ impl History {
             if text.last() != Some(&b'\n') {
                 break;
             }
-            let record = serde_json::from_slice(&text).map_err(|problem| HistoryError::Line { line, problem })?;
+            let mut record = serde_json::from_slice(&text).map_err(|problem| HistoryError::Line { line, problem })?;
+            // Histories up to release 0.7.0 have only the basic kinds, and name any other at the start of the detail.
+            if let Record::Fault(fault) = &mut record
+                && let Some(Ok(kind)) = fault.detail.split([' ', ',']).next().map(str::parse::<FaultKind>)
+                && !kind.is_basic()
+            {
+                fault.kind = kind;
+            }
             records.push(record);
         }
         let history = History { records };

@@ -117,14 +117,18 @@ impl Recorder {
         state.push(Record::Seen(seen));
     }
 
-    pub(crate) fn note(&self, note: &Note) {
-        self.saw(note::OBSERVER, note.to_sight());
+    pub(crate) fn note(&self, note: Note) {
+        self.saw(note::OBSERVER, Sight::Note(note));
     }
 
     /// The notes so far, with their times.
     pub(crate) fn notes(&self) -> Vec<(Micros, Note)> {
         let note = |record: &Record| match record {
-            Record::Seen(seen) => Some((seen.at, Note::of(&seen.what)?)),
+            Record::Seen(Seen {
+                at,
+                what: Sight::Note(note),
+                ..
+            }) => Some((*at, note.clone())),
             _ => None,
         };
         self.state().records.iter().filter_map(note).collect()
@@ -132,7 +136,7 @@ impl Recorder {
 
     /// The write `id` takes effect only if its register holds `value`.
     pub(crate) fn expects(&self, id: CallId, value: String) {
-        self.note(&Note::Expects { call: id.0, value });
+        self.note(Note::Expects { call: id.0, value });
     }
 
     /// A call is about to be made.

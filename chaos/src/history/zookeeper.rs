@@ -1,16 +1,14 @@
-//! Observations of ZooKeeper clients. [`Sight`] is released and cannot gain a variant, so each one is stored as a stream
-//! event of the type `ZOOKEEPER`, with the session as its subject and the observation as JSON in its state.
+//! Observations of ZooKeeper clients.
 
 use serde::{Deserialize, Serialize};
 
-use super::{Micros, Sight};
-
-pub(crate) const EVENT: &str = "ZOOKEEPER";
+use super::Micros;
 
 /// `sent` is the time before the request was sent.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub(crate) enum Observation {
+#[expect(missing_docs, reason = "the comment of each variant explains its fields")]
+pub enum Observation {
     /// The session was created.
     Opened { sent: Micros, timeout: Micros },
     /// A sync reached the leader.
@@ -49,15 +47,4 @@ pub(crate) enum Observation {
     Joined,
     /// The sessions that had an ephemeral node, after a sync.
     Listed { sent: Micros, sessions: Vec<String> },
-}
-
-impl Observation {
-    pub(crate) fn to_sight(&self, session: String, zxid: i64) -> Sight {
-        Sight::StreamEvent {
-            position: zxid.cast_unsigned(),
-            event: EVENT.to_owned(),
-            subject: session,
-            state: serde_json::json!(self).to_string(),
-        }
-    }
 }

@@ -16,7 +16,6 @@ use tokio::sync::{Mutex, MutexGuard, mpsc, watch};
 use tokio::task::JoinHandle;
 use tokio::time::sleep;
 
-use super::agent::NewExecutor;
 use super::counts::Counts;
 use super::shard::{Control, Mail, Memory, Shard, ShardService};
 use super::{Admission, EXITED_MAX, Fleet, FleetConfig, Leader, MAILBOX_MAX};
@@ -34,7 +33,6 @@ const BIND_PAUSE: Duration = Duration::from_millis(100);
 pub(super) struct Common {
     pub(super) config: FleetConfig,
     pub(super) admission: Admission,
-    pub(super) new_executor: Option<NewExecutor>,
     pub(super) seams: Seams,
     pub(super) counts: Arc<Counts>,
     pub(super) suspicion: mpsc::Sender<String>,
@@ -48,7 +46,7 @@ pub(super) struct Host {
     numbers: Range<usize>,
     /// Its port, once known; it keeps it. 0 until then.
     port: u16,
-    /// See [`Fleet::start_with_identities`].
+    /// See [`FleetConfig::identities`].
     identity: Option<(Ipv4Addr, MasterList)>,
     state: State,
 }
@@ -121,7 +119,7 @@ impl Host {
     fn note(&self, common: &Common, note: fn(String) -> Note) {
         if let (Some(recorder), State::Up(_)) = (&common.config.observer, &self.state) {
             for number in self.numbers.clone() {
-                recorder.note(&note(common.config.hostname(number)));
+                recorder.note(note(common.config.hostname(number)));
             }
         }
     }

@@ -38,7 +38,6 @@ use tokio::time::sleep;
 use tracing::info;
 
 pub(crate) use self::admission::Admission;
-use self::agent::NewExecutor;
 pub use self::agent::{ExecutorAction, HollowExecutor};
 use self::control::{Common, Host};
 pub use self::counts::{Counts, Snapshot};
@@ -98,6 +97,10 @@ pub struct FleetConfig {
     pub pace: u32,
     /// Takes what the agents see and report; nothing is written down without it. The agents' names are their host names.
     pub observer: Option<Recorder>,
+    /// Simulates each custom executor that a framework launches.
+    pub new_executor: Option<fn() -> Box<dyn HollowExecutor>>,
+    /// Gives each host its own address, and the credential and the listening network of its own list.
+    pub identities: Vec<(Ipv4Addr, MasterList)>,
 }
 
 impl FleetConfig {
@@ -125,6 +128,8 @@ impl FleetConfig {
             mixes_kinds: false,
             pace: 1,
             observer: None,
+            new_executor: None,
+            identities: Vec::new(),
         }
     }
 }
@@ -164,48 +169,11 @@ impl Fleet {
 
     /// Like [`Fleet::start`], with the credential of `admission`.
     pub(crate) async fn start_as(config: FleetConfig, seams: Seams, admission: Admission) -> io::Result<Fleet> {
-        Self::start_hosts(config, seams, admission, None, Vec::new()).await
-    }
-
-    /// Like [`Fleet::start`]. Each custom executor that a framework launches is simulated by a result of `new_executor`.
-    ///
-    /// # Errors
-    /// Those of binding a port.
-    pub async fn start_with_executors(
-        config: FleetConfig,
-        seams: Seams,
-        new_executor: fn() -> Box<dyn HollowExecutor>,
-    ) -> io::Result<Fleet> {
-        let admission = Admission::new(config.masters.credential());
-        Self::start_hosts(config, seams, admission, Some(new_executor), Vec::new()).await
-    }
-
-    /// Like [`Fleet::start`]. Each host has its own address, and the credential and the listening network of its own list.
-    ///
-    /// # Errors
-    /// Those of binding a port.
-    pub async fn start_with_identities(
-        config: FleetConfig,
-        seams: Seams,
-        identities: Vec<(Ipv4Addr, MasterList)>,
-    ) -> io::Result<Fleet> {
-        let admission = Admission::new(config.masters.credential());
-        Self::start_hosts(config, seams, admission, None, identities).await
-    }
-
-    async fn start_hosts(
-        config: FleetConfig,
-        seams: Seams,
-        admission: Admission,
-        new_executor: Option<NewExecutor>,
-        identities: Vec<(Ipv4Addr, MasterList)>,
-    ) -> io::Result<Fleet> {
         let (suspicion, suspicions) = mpsc::channel(SUSPICIONS_MAX);
         let (leader_sender, leader) = watch::channel(None);
         let common = Common {
             config,
             admission,
-            new_executor,
             seams: seams.clone(),
             counts: Arc::default(),
             suspicion: suspicion.clone(),
@@ -218,7 +186,7 @@ impl Fleet {
             let mut host = Host::new(
                 first..first + count,
                 (common.config.ports)(),
-                identities.get(hosts.len()).cloned(),
+                common.config.identities.get(hosts.len()).cloned(),
             );
             host.start(&common).await?;
             hosts.push(Mutex::new(host));

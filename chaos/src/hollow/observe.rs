@@ -68,7 +68,7 @@ impl Observer<'_> {
 
     pub(super) fn denial_ignored(&self, name: &str, agent: &str, task: &TaskKey) {
         let (agent, framework, task) = (agent.to_owned(), task.0.to_string(), task.1.to_string());
-        self.saw(name, || Note::DenialIgnored { agent, framework, task }.to_sight());
+        self.saw(name, || Sight::Note(Note::DenialIgnored { agent, framework, task }));
     }
 
     pub(super) fn executor_replaced(&self, name: &str, agent: &str, executor: &(String, String)) {

@@ -212,7 +212,7 @@ impl Shard {
             registration_spread: config.registration_spread,
             heeds_commands: config.heeds_commands,
             oversubscribes: config.oversubscribes,
-            new_executor: common.new_executor,
+            new_executor: common.config.new_executor,
             rises_again: config.rises_again,
             pace,
             observer: config.observer.clone(),

@@ -28,7 +28,6 @@ pub struct Machine {
 
 /// An action on a machine. None of them starts the agent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-#[non_exhaustive]
 pub enum MachineAction {
     /// Sends SIGTERM to the agent, if it runs, and waits for its exit.
     Stop,
@@ -58,7 +57,6 @@ pub enum MachineAction {
 
 /// An action on the masters. One runs at a time, and returns once the masters that it touched are back.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum MasterAction {
     /// Restarts the masters one at a time, with SIGTERM.
     RollingRestart,
@@ -72,7 +70,6 @@ pub enum MasterAction {
 
 /// The reason why an action or observation did not take place.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
 pub enum FleetError {
     /// This fleet never does it. Counted in the report.
     #[error("not supported")]

@@ -38,7 +38,6 @@ pub use self::script::{STARTS_VARIABLE, Script, TASK_VARIABLE, TOKEN_FILE, VOLUM
 
 /// The size, pace and bounds of a run. The defaults suit masters and agents with default timeouts.
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub struct Settings {
     /// The seed of every choice.
     pub seed: u64,

@@ -6,7 +6,6 @@ use std::time::Duration;
 
 /// A property that holds within a bound after the faults have stopped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-#[non_exhaustive]
 pub enum Check {
     /// Every framework can run a new task on every agent.
     Launches,
@@ -44,7 +43,6 @@ impl Check {
 
 /// A violated check.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Violation {
     /// The check.
     pub check: Check,
@@ -56,7 +54,6 @@ pub struct Violation {
 
 /// A step of the operator, or something that it saw.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Step {
     /// Time since the start.
     pub at: Duration,
@@ -75,7 +72,6 @@ impl Display for Step {
 
 /// The result of a run. The checks run in stages and stop after the first stage with a violation.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Report {
     /// The violations.
     pub violations: Vec<Violation>,

@@ -1,10 +1,10 @@
 //! The partial failures, and what a cluster owes its frameworks under each. Pure.
 
 use std::fmt::{self, Display, Formatter};
-use std::str::FromStr;
 use std::time::Duration;
 
 use super::Settings;
+use crate::fault::FaultKind;
 use crate::random::Random;
 
 const HTTP_PORT: u16 = 5050;
@@ -12,60 +12,11 @@ const AGENT_PORT: u16 = 5051;
 const RAFT_PORT: u16 = 5150;
 const ZK_PORT: u16 = 2181;
 
-/// The largest packet that passes under [`Kind::LargePackets`], as through a tunnel.
+/// The largest packet that passes under [`FaultKind::LargePackets`], as through a tunnel.
 pub const SMALL_PACKET_BYTES: usize = 1400;
-
-macro_rules! kinds {
-    ($($kind:ident = $name:literal, $what:literal;)*) => {
-        /// A kind of partial failure.
-        #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-        #[non_exhaustive]
-        pub enum Kind {
-            $(#[doc = $what] $kind,)*
-        }
-
-        impl Kind {
-            /// All of them.
-            pub const ALL: &'static [Kind] = &[$(Kind::$kind,)*];
-
-            /// The name in flags and counts.
-            pub const fn name(self) -> &'static str {
-                match self { $(Kind::$kind => $name,)* }
-            }
-
-            pub(crate) const fn what(self) -> &'static str {
-                match self { $(Kind::$kind => $what,)* }
-            }
-        }
-    };
-}
-
-kinds! {
-    OneWay = "one-way", "packets are dropped in one direction";
-    OnePort = "one-port", "packets to one port are dropped";
-    Forgotten = "forgotten", "established connections are dropped, and new ones pass";
-    LargePackets = "large-packets", "large packets are dropped, and small ones pass";
-    FirstNameServer = "first-name-server", "the first of two name servers is silent";
-    AllNameServers = "all-name-servers", "both name servers are silent";
-    StalledLog = "stalled-log", "standard error is a full pipe that is not read";
-    Descriptors = "descriptors", "a process has no file descriptors left";
-    Inodes = "inodes", "a work directory has no inodes left";
-}
-
-impl FromStr for Kind {
-    type Err = String;
-
-    fn from_str(name: &str) -> Result<Kind, String> {
-        let mut all = Kind::ALL.iter().copied();
-        let names = Vec::from_iter(all.clone().map(Kind::name)).join(", ");
-        all.find(|kind| kind.name() == name)
-            .ok_or_else(|| format!("unknown partial failure '{name}'; expected one of: {names}"))
-    }
-}
 
 /// A host. Masters and agents are numbered from 0, and listen on their default ports.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Node {
     /// A master.
     Master(usize),
@@ -124,7 +75,7 @@ impl Display for Group {
 /// One partial failure.
 #[derive(Clone, Copy, Debug)]
 pub struct Fault {
-    kind: Kind,
+    kind: FaultKind,
     victims: Group,
     /// `None` unless it is a fault of links.
     peers: Option<Group>,
@@ -137,7 +88,7 @@ pub struct Fault {
 
 impl Fault {
     /// One that may overlap with other faults, and so has no bound. `settings.seed` decides its victims.
-    pub fn overlapping(kind: Kind, leader: usize, settings: &Settings) -> Fault {
+    pub fn overlapping(kind: FaultKind, leader: usize, settings: &Settings) -> Fault {
         let draw = &mut Random::named(settings.seed, "overlapping");
         let mut fault = Fault {
             has_failover: false,
@@ -158,8 +109,8 @@ impl Fault {
         fault
     }
 
-    pub(super) fn draw(kind: Kind, leader: usize, settings: &Settings, draw: &mut Random) -> Fault {
-        use {Group as G, Kind as K};
+    pub(super) fn draw(kind: FaultKind, leader: usize, settings: &Settings, draw: &mut Random) -> Fault {
+        use {FaultKind as K, Group as G};
         let follower = G::Follower((leader + 1 + draw.below(settings.masters - 1)) % settings.masters);
         let (leader, agent) = (G::Leader(leader), G::Agent(draw.below(settings.agents)));
         let victims = match kind {
@@ -194,7 +145,7 @@ impl Fault {
     }
 
     /// Its kind.
-    pub fn kind(&self) -> Kind {
+    pub fn kind(&self) -> FaultKind {
         self.kind
     }
 
@@ -207,9 +158,9 @@ impl Fault {
     pub fn covers(&self, from: Node, to: Node, port: u16) -> bool {
         let links = |victim, peer| from != to && self.hits(victim) && self.peers.is_some_and(|it| it.contains(peer));
         match self.kind {
-            Kind::OnePort if port != self.port => false,
-            Kind::OnePort | Kind::OneWay if self.is_inbound => links(to, from),
-            Kind::OnePort | Kind::OneWay => links(from, to),
+            FaultKind::OnePort if port != self.port => false,
+            FaultKind::OnePort | FaultKind::OneWay if self.is_inbound => links(to, from),
+            FaultKind::OnePort | FaultKind::OneWay => links(from, to),
             _ => links(to, from) || links(from, to),
         }
     }
@@ -218,7 +169,7 @@ impl Fault {
     pub(super) fn is_survivable(&self) -> bool {
         match self.victims {
             Group::Agents => false,
-            Group::Masters => self.peers.is_none() || self.kind == Kind::Forgotten,
+            Group::Masters => self.peers.is_none() || self.kind == FaultKind::Forgotten,
             _ => true,
         }
     }
@@ -226,9 +177,9 @@ impl Fault {
     /// The longest time without a launch, or else until `status` reports it.
     pub(super) fn bound(&self) -> Duration {
         Duration::from_secs(match (self.kind, self.peers) {
-            (Kind::Forgotten, _) => 30,
+            (FaultKind::Forgotten, _) => 30,
             (_, Some(Group::Framework)) => 15,
-            (Kind::OnePort, Some(Group::All)) | (Kind::StalledLog, _) if !self.has_failover => 5,
+            (FaultKind::OnePort, Some(Group::All)) | (FaultKind::StalledLog, _) if !self.has_failover => 5,
             _ => 10,
         })
     }
@@ -241,8 +192,8 @@ impl Fault {
     pub(super) fn justifies_election(&self) -> bool {
         match self.victims {
             _ if self.has_failover => true,
-            Group::Leader(_) => self.kind != Kind::StalledLog && self.peers != Some(Group::Framework),
-            Group::Masters => self.kind == Kind::Forgotten && self.peers != Some(Group::Framework),
+            Group::Leader(_) => self.kind != FaultKind::StalledLog && self.peers != Some(Group::Framework),
+            Group::Masters => self.kind == FaultKind::Forgotten && self.peers != Some(Group::Framework),
             _ => false,
         }
     }
@@ -264,8 +215,8 @@ impl Display for Fault {
         });
         match (self.kind, ends) {
             (_, None) => write!(formatter, "{name} on {victims}"),
-            (Kind::OneWay, Some((from, to))) => write!(formatter, "{name} from {from} to {to}"),
-            (Kind::OnePort, Some((from, to))) => write!(formatter, "{name} from {from} to {} of {to}", self.port),
+            (FaultKind::OneWay, Some((from, to))) => write!(formatter, "{name} from {from} to {to}"),
+            (FaultKind::OnePort, Some((from, to))) => write!(formatter, "{name} from {from} to {} of {to}", self.port),
             (_, Some((one, other))) => write!(formatter, "{name} between {one} and {other}"),
         }?;
         formatter.write_str(if self.has_failover { ", with a failover" } else { "" })

@@ -14,8 +14,9 @@ use seams::Seams;
 use serde_json::Value;
 use tokio::time::{Instant, sleep};
 
-pub use self::fault::{Fault, Kind, Node, SMALL_PACKET_BYTES};
+pub use self::fault::{Fault, Node, SMALL_PACKET_BYTES};
 use self::framework::Framework;
+use crate::fault::FaultKind;
 use crate::random::Random;
 
 const LAUNCHES_RESUME: &str = "partial-launches-resume";
@@ -52,7 +53,6 @@ pub trait Site: Send + Sync {
 
 /// What to inject.
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub struct Settings {
     /// Decides the victims.
     pub seed: u64,
@@ -61,7 +61,7 @@ pub struct Settings {
     /// At least three.
     pub agents: usize,
     /// Each is injected once, in this order.
-    pub kinds: Vec<Kind>,
+    pub kinds: Vec<FaultKind>,
     /// Further ones are drawn from `kinds` until this time has passed.
     pub duration: Duration,
     /// Whether processes compete for CPUs, which slows launches down and causes elections.
@@ -70,7 +70,7 @@ pub struct Settings {
 
 impl Settings {
     /// One fault of each of these kinds.
-    pub fn new(seed: u64, masters: usize, agents: usize, kinds: Vec<Kind>) -> Settings {
+    pub fn new(seed: u64, masters: usize, agents: usize, kinds: Vec<FaultKind>) -> Settings {
         Settings {
             seed,
             masters,
@@ -84,7 +84,6 @@ impl Settings {
 
 /// The results.
 #[derive(Clone, Debug, Default)]
-#[non_exhaustive]
 pub struct Report {
     /// Each fault, with the longest time without a launch.
     pub faults: Vec<(Fault, Duration)>,

@@ -7,7 +7,7 @@ use tokio::time::{Instant, sleep};
 
 use crate::hollow::Admission;
 use crate::hollow::authenticatee::Exchange;
-use crate::workload::{Scribe, Workload, WorkloadKind};
+use crate::workload::{Scribe, Workload};
 
 /// Time for every workload's first success, without faults, on a busy machine.
 const FIRST_SUCCESS_LIMIT: Duration = Duration::from_secs(45);
@@ -16,7 +16,7 @@ const REGISTRATION_LIMIT: Duration = Duration::from_secs(15);
 const POLL: Duration = Duration::from_millis(50);
 
 struct Watched {
-    kind: WorkloadKind,
+    kind: Workload,
     scribe: Scribe,
     /// Its successes before the faults.
     earlier: u64,
@@ -36,7 +36,7 @@ impl Achievements {
         }
     }
 
-    pub(super) fn watch(&mut self, kind: WorkloadKind, scribe: Scribe) {
+    pub(super) fn watch(&mut self, kind: Workload, scribe: Scribe) {
         self.workloads.push(Watched {
             kind,
             scribe,
@@ -77,7 +77,7 @@ impl Achievements {
 
     fn successes(&self, workload: &Watched) -> u64 {
         match (workload.kind, &self.agents) {
-            (WorkloadKind::Mesos(Workload::Agents), Some((admission, _))) => admission.state().registrations,
+            (Workload::Agents, Some((admission, _))) => admission.state().registrations,
             _ => workload.scribe.successes(),
         }
     }
@@ -119,10 +119,7 @@ impl Achievements {
     }
 }
 
-fn needs_agents(kind: WorkloadKind) -> bool {
+fn needs_agents(kind: Workload) -> bool {
     use Workload as W;
-    matches!(
-        kind,
-        WorkloadKind::Mesos(W::Tasks | W::Agents | W::Reservations | W::Volumes | W::Upkeep)
-    )
+    matches!(kind, W::Tasks | W::Agents | W::Reservations | W::Volumes | W::Upkeep)
 }

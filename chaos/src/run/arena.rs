@@ -18,7 +18,6 @@ use super::disks::Disk;
 use super::network::wires::Wires;
 use super::network::{Host, Switchboard};
 use super::partial::Hosts;
-use super::plan::Plan;
 use crate::history::Recorder;
 use crate::hollow::Admission;
 use crate::random::Random;
@@ -64,7 +63,6 @@ pub(crate) struct StateHash {
 /// The cluster, its network, the history and ways to look.
 pub(crate) struct Arena {
     pub(crate) config: Arc<Config>,
-    pub(crate) plan: Plan,
     pub(crate) cluster: Cluster,
     pub(crate) switchboard: Arc<Switchboard>,
     /// The network, where it is the system's own.
@@ -94,7 +92,6 @@ pub(crate) struct Arena {
 impl Arena {
     pub(crate) fn new(
         config: Arc<Config>,
-        plan: Plan,
         cluster: Cluster,
         switchboard: Arc<Switchboard>,
         wires: Option<Arc<Wires>>,
@@ -105,7 +102,7 @@ impl Arena {
             Some(given) => given.clone(),
             None => cluster.master_list().parse()?,
         };
-        let mut agent_credential = plan
+        let mut agent_credential = config
             .cluster_for_agents
             .as_ref()
             .unwrap_or(&masters)
@@ -123,7 +120,6 @@ impl Arena {
             admission: Admission::new(agent_credential.as_ref()),
             masters,
             config,
-            plan,
             cluster,
             switchboard,
             wires,
@@ -198,13 +194,13 @@ impl Arena {
 
     /// How many members should be voters.
     pub(crate) fn voter_count(&self) -> usize {
-        self.cluster.members().count().saturating_sub(self.plan.spares)
+        self.cluster.members().count().saturating_sub(self.config.spares)
     }
 
     /// The members that are not spares. The autopilot decides which those are, so none are known without a leader.
     pub(crate) async fn voters(&self) -> Vec<&Master> {
         let mut members = Vec::from_iter(self.cluster.members());
-        if self.plan.spares > 0 {
+        if self.config.spares > 0 {
             let voters = self.leadership().await.map(|(_, it)| it.voters).unwrap_or_default();
             members.retain(|member| voters.contains_key(&member.node_id()));
         }

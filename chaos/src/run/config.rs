@@ -1,10 +1,13 @@
 //! What a run is to be, and what is wrong with a wish that cannot be carried out.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::Duration;
 
 use client::MasterList;
+use seams::Network;
 
+use super::machines::Lifecycle;
 use super::network::NetworkKind;
 use crate::fault::FaultKind;
 use crate::workload::Workload;
@@ -19,6 +22,13 @@ const FAULTS_PER_MINUTE_MAX: f64 = 600.0;
 const DURATION_MAX: Duration = Duration::from_secs(7 * 24 * 3600);
 /// One seed in so many runs the masters with explicit Raft timers.
 const EXPLICIT_TIMERS_ONE_IN: u64 = 5;
+
+/// Spares share this machine.
+const SPARES_MAX: usize = 2;
+
+/// Adds TLS to a network, with a directory of `mesoraft certs issue`. The caller provides it, so that the simulation does
+/// not depend on OpenSSL.
+pub type AddTls = fn(Arc<dyn Network>, &Path) -> anyhow::Result<Arc<dyn Network>>;
 
 /// A run of real processes, or against a cluster that is there.
 #[derive(Clone, Debug)]
@@ -49,7 +59,7 @@ pub struct Config {
     pub leader_kills: u64,
     /// From which the plan of faults follows.
     pub seed: u64,
-    /// What may be drawn; empty for all that work here.
+    /// What may be drawn; empty for the basic ones that work here.
     pub faults: Vec<FaultKind>,
     /// What uses the cluster; empty for all.
     pub workloads: Vec<Workload>,
@@ -65,6 +75,18 @@ pub struct Config {
     pub cluster: Option<MasterList>,
     /// Program that injects faults into `cluster`: called with fault, target and `begin` or `end`.
     pub hook: Option<PathBuf>,
+    /// Whether every available fault is drawn.
+    pub all_faults: bool,
+    /// Further masters, which replace a voter that is down.
+    pub spares: usize,
+    /// An operator, to whom the real agents then belong instead of the workloads and faults.
+    pub lifecycle: Option<Lifecycle>,
+    /// These [partial failures](crate::partial), or all, one at a time and in place of the faults and workloads.
+    pub partial: Option<Vec<FaultKind>>,
+    /// Gives the cluster every protection of the installation guide, and rotates its certificates and secrets.
+    pub secure: Option<AddTls>,
+    /// An existing cluster with the credential and network of the hollow agents, if those differ from the clients'.
+    pub cluster_for_agents: Option<MasterList>,
 }
 
 /// A wish that cannot be carried out; nothing has been started.
@@ -143,6 +165,25 @@ impl Config {
                 DURATION_MAX.as_secs()
             ));
         }
-        Ok(())
+        self.validate_parts()
+    }
+
+    fn validate_parts(&self) -> Result<(), UsageError> {
+        if self.spares > SPARES_MAX {
+            return Err(UsageError(format!(
+                "--spares={}: expected 0 to {SPARES_MAX}",
+                self.spares
+            )));
+        }
+        let problem = if self.cluster.is_some() && (self.secure.is_some() || self.spares > 0 || self.all_faults) {
+            "--secure, --spares and --all_faults cannot be used with an existing cluster"
+        } else if self.partial.is_some() && (self.lifecycle.is_some() || self.spares > 0 || self.all_faults) {
+            "--partial injects one failure at a time; to combine them, use --faults or --all_faults"
+        } else if self.partial.is_some() {
+            return super::partial::one_at_a_time::validate(self);
+        } else {
+            return Ok(());
+        };
+        Err(UsageError(problem.to_owned()))
     }
 }

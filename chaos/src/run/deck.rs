@@ -7,7 +7,7 @@
 use std::collections::VecDeque;
 
 use super::faults;
-use crate::fault::AnyFault;
+use crate::fault::FaultKind;
 use crate::random::Random;
 
 /// Turns in which every remaining fault was impossible, after which the deck is replaced.
@@ -16,7 +16,7 @@ const STALLS_MAX: u32 = 4;
 /// The faults that remain of the current round. A turn draws them until one begins, each at most once.
 #[derive(Default)]
 pub(super) struct Deck {
-    remaining: VecDeque<AnyFault>,
+    remaining: VecDeque<FaultKind>,
     /// How many were impossible in this turn.
     impossible: usize,
     /// Consecutive turns in which all were.
@@ -25,29 +25,29 @@ pub(super) struct Deck {
 
 impl Deck {
     /// Starts a turn, with a new deck of `kinds` if necessary. Returns how often the turn may draw.
-    pub(super) fn start_turn(&mut self, kinds: &[AnyFault], dice: &mut Random) -> usize {
+    pub(super) fn start_turn(&mut self, kinds: &[FaultKind], dice: &mut Random) -> usize {
         let has_stalled = std::mem::take(&mut self.impossible) == self.remaining.len();
         self.stalls = if has_stalled { self.stalls + 1 } else { 0 };
         if self.remaining.is_empty() || self.stalls >= STALLS_MAX {
-            let copies = |kind: &AnyFault| std::iter::repeat_n(*kind, faults::weight(*kind));
-            let mut deck: Vec<AnyFault> = kinds.iter().flat_map(copies).collect();
+            let copies = |kind: &FaultKind| std::iter::repeat_n(*kind, faults::weight(*kind));
+            let mut deck: Vec<FaultKind> = kinds.iter().flat_map(copies).collect();
             dice.shuffle(&mut deck);
             (self.remaining, self.stalls) = (deck.into(), 0);
         }
         self.remaining.len()
     }
 
-    pub(super) fn draw(&mut self) -> Option<AnyFault> {
+    pub(super) fn draw(&mut self) -> Option<FaultKind> {
         self.remaining.pop_front()
     }
 
     /// Takes back a fault that has to wait for another one to end.
-    pub(super) fn postpone(&mut self, kind: AnyFault) {
+    pub(super) fn postpone(&mut self, kind: FaultKind) {
         self.remaining.push_back(kind);
     }
 
     /// Takes back a fault that the state of the cluster does not allow.
-    pub(super) fn reject(&mut self, kind: AnyFault) {
+    pub(super) fn reject(&mut self, kind: FaultKind) {
         self.postpone(kind);
         self.impossible += 1;
     }
@@ -56,23 +56,16 @@ impl Deck {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::fault::FaultKind;
 
     const TURNS: usize = 60;
 
     /// How many snapshots begin if `put_back` is called for every removal of a member.
-    fn snapshots(seed: u64, put_back: fn(&mut Deck, AnyFault)) -> usize {
+    fn snapshots(seed: u64, put_back: fn(&mut Deck, FaultKind)) -> usize {
         let (mut deck, mut dice, mut begun) = (Deck::default(), Random::new(seed), 0);
         for _ in 0..TURNS {
-            for _ in 0..deck.start_turn(
-                &[
-                    AnyFault::Basic(FaultKind::Snapshot),
-                    AnyFault::Basic(FaultKind::RemoveMember),
-                ],
-                &mut dice,
-            ) {
+            for _ in 0..deck.start_turn(&[FaultKind::Snapshot, FaultKind::RemoveMember], &mut dice) {
                 let kind = deck.draw().unwrap();
-                if kind == AnyFault::Basic(FaultKind::Snapshot) {
+                if kind == FaultKind::Snapshot {
                     begun += 1;
                     break;
                 }

@@ -13,7 +13,11 @@ use super::network::{Host, HostNetwork, NetworkKind, WiredNetwork, wires};
 /// The network of a host that also listens, and the address that it advertises.
 pub(super) fn of(arena: &Arena, host: Host) -> Result<(Seams, Ipv4Addr)> {
     if let Some(given) = &arena.config.cluster {
-        let masters = arena.plan.cluster_for_agents.as_ref().filter(|_| host == Host::Hollow);
+        let masters = arena
+            .config
+            .cluster_for_agents
+            .as_ref()
+            .filter(|_| host == Host::Hollow);
         return Ok((masters.unwrap_or(given).seams(), address_towards(given)?));
     }
     let (network, ip): (Arc<dyn Network>, _) = match arena.config.network {

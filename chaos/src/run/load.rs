@@ -14,7 +14,7 @@ use super::network::Host;
 use super::{endpoints, store};
 use crate::hollow::{Fleet, FleetConfig};
 use crate::random::Random;
-use crate::workload::{HarnessError, Options, Scribe, Summary, Workload, WorkloadKind, World, ZkOptions, agents};
+use crate::workload::{HarnessError, Options, Scribe, Summary, Workload, World, agents};
 
 /// What each hollow agent offers.
 const RESOURCES: &str = "cpus:8;mem:8192;disk:10000;ports:[31000-32000]";
@@ -47,7 +47,7 @@ async fn zk_servers(arena: &Arena) -> Result<(Vec<String>, bool)> {
 
 impl Load {
     /// Starts hollow agents and every workload.
-    pub(super) async fn start(arena: &Arena, kinds: &[WorkloadKind]) -> Result<(Load, Achievements)> {
+    pub(super) async fn start(arena: &Arena, kinds: &[Workload]) -> Result<(Load, Achievements)> {
         let Arena {
             config,
             masters,
@@ -57,7 +57,7 @@ impl Load {
             ..
         } = arena;
         let (hollow, ip) = endpoints::of(arena, Host::Hollow)?;
-        let has_agents = config.hollow_agents > 0 || kinds.contains(&WorkloadKind::Mesos(Workload::Agents));
+        let has_agents = config.hollow_agents > 0 || kinds.contains(&Workload::Agents);
         let mut achievements = Achievements::new(has_agents.then(|| (admission.clone(), ip)));
         let fleet = match config.hollow_agents {
             0 => None,
@@ -65,7 +65,7 @@ impl Load {
                 let resources = Resources::parse_flag(RESOURCES, "*")?.to_proto();
                 let config = FleetConfig {
                     ip,
-                    ports: test_ports::free_port,
+                    ports: local_cluster::ports::free_port,
                     task_duration: Some(TASK_DURATION),
                     rises_again: true,
                     mixes_kinds: true,
@@ -81,44 +81,32 @@ impl Load {
         let mut dice = Random::new(config.seed);
         let mut workloads = JoinSet::new();
         for kind in kinds {
-            let world = World {
+            let mut world = World {
                 stop: stop.clone(),
                 framework_kills: framework_kills.clone(),
                 ..World::new(masters.clone(), clients.clone(), recorder.clone(), dice.next_u64())
             };
             let scribe = Scribe::new(recorder.clone());
             achievements.watch(*kind, scribe.clone());
+            let mut options = Options {
+                ip,
+                ports: local_cluster::ports::free_port,
+                ends_agents: true,
+                executors: true,
+                ..kind.options()
+            };
+            if kind.needs_store() {
+                let has_tls;
+                (options.zookeeper.servers, has_tls) = zk_servers(arena).await?;
+                world.seams = if has_tls { world.seams } else { clients.unencrypted() };
+            }
             workloads.spawn(match kind {
-                WorkloadKind::Mesos(workload) => {
-                    let options = Options {
-                        ip,
-                        ports: test_ports::free_port,
-                        ends_agents: true,
-                        executors: true,
-                        ..workload.options()
-                    };
-                    if *workload == Workload::Agents {
-                        // The clients of an existing cluster may have a certificate that cannot serve.
-                        let seams = if config.cluster.is_some() { &hollow } else { &clients }.clone();
-                        Box::pin(agents::run_as(
-                            World { seams, ..world },
-                            options,
-                            scribe,
-                            admission.clone(),
-                        ))
-                    } else {
-                        workload.run_with(world, options, scribe)
-                    }
+                Workload::Agents => {
+                    // The clients of an existing cluster may have a certificate that cannot serve.
+                    world.seams = if config.cluster.is_some() { &hollow } else { &clients }.clone();
+                    Box::pin(agents::run_as(world, options, scribe, admission.clone()))
                 }
-                WorkloadKind::ZooKeeper(workload) => {
-                    let (servers, has_tls) = zk_servers(arena).await?;
-                    let seams = if has_tls {
-                        clients.clone()
-                    } else {
-                        clients.unencrypted()
-                    };
-                    workload.run_with(World { seams, ..world }, ZkOptions::new(servers), scribe)
-                }
+                _ => kind.run_with(world, options, scribe),
             });
         }
         let mut probe = JoinSet::new();
@@ -160,16 +148,19 @@ impl Load {
 }
 
 impl Config {
-    /// The workloads of a run: those in `named` and in the configuration, or the default ones if there are none.
-    pub(crate) fn chosen_workloads(&self, named: &[WorkloadKind]) -> Vec<WorkloadKind> {
-        let configured = self.workloads.iter().copied().map(WorkloadKind::Mesos);
-        let named = Vec::from_iter(configured.chain(named.iter().copied()));
-        let has_own_port = self.master_flags.iter().any(|flag| flag.starts_with("--zk_port"));
-        let mut kinds = chosen(&named, self.cluster.is_some());
-        if named.is_empty() && self.hollow_agents == 0 {
-            kinds.retain(|kind| *kind != WorkloadKind::Mesos(Workload::Upkeep));
+    /// The workloads of a run: those that it names, or the default ones.
+    pub(crate) fn chosen_workloads(&self) -> Vec<Workload> {
+        if self.partial.is_some() {
+            // These take no offers from the framework of the partial failures.
+            return vec![Workload::Registers, Workload::ZkRegisters];
         }
-        if named.is_empty() && (self.cluster.is_some() || has_own_port || !store::is_supported(self)) {
+        let named = &self.workloads;
+        let has_own_port = self.master_flags.iter().any(|flag| flag.starts_with("--zk_port"));
+        let mut kinds = chosen(named, self.cluster.is_some());
+        if self.lifecycle.is_some() || (named.is_empty() && self.hollow_agents == 0) {
+            kinds.retain(|kind| *kind != Workload::Upkeep);
+        }
+        if named.is_empty() && (self.cluster.is_some() || has_own_port) {
             kinds.retain(|kind| !kind.needs_store());
         }
         kinds
@@ -177,12 +168,12 @@ impl Config {
 }
 
 /// Those named, or all; a cluster that `is_given` has agents taken out of use only if that is asked for.
-fn chosen(named: &[WorkloadKind], is_given: bool) -> Vec<WorkloadKind> {
-    let is_chosen = |kind: &WorkloadKind| match named {
-        [] => !is_given || *kind != WorkloadKind::Mesos(Workload::Upkeep),
+fn chosen(named: &[Workload], is_given: bool) -> Vec<Workload> {
+    let is_chosen = |kind: &Workload| match named {
+        [] => !is_given || *kind != Workload::Upkeep,
         _ => named.contains(kind),
     };
-    WorkloadKind::all().filter(is_chosen).collect()
+    Workload::ALL.iter().copied().filter(is_chosen).collect()
 }
 
 #[cfg(test)]
@@ -191,10 +182,7 @@ mod tests {
 
     #[test]
     fn agents_of_a_given_cluster_are_taken_out_of_use_only_if_that_is_asked_for() {
-        let (all, upkeep) = (
-            Vec::from_iter(WorkloadKind::all()),
-            WorkloadKind::Mesos(Workload::Upkeep),
-        );
+        let (all, upkeep) = (Vec::from_iter(Workload::ALL.iter().copied()), Workload::Upkeep);
         assert_eq!(chosen(&[], false), all);
         let given = chosen(&[], true);
         assert!(given.len() + 1 == all.len() && !given.contains(&upkeep));

@@ -28,7 +28,6 @@ mod machines;
 mod nemesis;
 mod network;
 mod partial;
-mod plan;
 mod preparation;
 mod reached;
 mod sampler;
@@ -51,7 +50,7 @@ use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
 use self::arena::Arena;
-pub use self::config::{Config, UsageError};
+pub use self::config::{AddTls, Config, UsageError};
 pub use self::disks::serve_volume;
 use self::faults::FaultError;
 use self::load::Load;
@@ -61,21 +60,18 @@ use self::machines::{Operating, RealFleet};
 use self::nemesis::{Nemesis, Tally};
 pub use self::network::NetworkKind;
 use self::partial::Hosts;
-pub use self::partial::one_at_a_time::validate_partial;
-pub use self::plan::{AddTls, Plan};
 use self::sampler::Sampler;
 use self::security::identities::Identities;
 use self::security::rotation;
 pub use self::selection::Selection;
-pub use crate::compat::{faults_of, run, run_partial, run_with, run_workloads, unavailable};
 use crate::conditions::Conditions;
-use crate::fault::{AnyFault, FaultKind};
+use crate::fault::FaultKind;
 use crate::history::{
     Coverage, FORMAT, History, Phase, PhaseBegun, Progress, Record, Recorder, Remark, RemarkKind, Run,
 };
 use crate::lifecycle::{FleetError, Report};
 use crate::random::Random;
-use crate::workload::{Workload, WorkloadKind, ZkWorkload};
+use crate::workload::Workload;
 
 /// A cluster on one machine elects within a second; this bounds a start on a machine that is busy with other things.
 const START_LIMIT: Duration = Duration::from_secs(60);
@@ -95,58 +91,24 @@ const RESTORES_SHARE: u32 = 4;
 /// How often whoever waits hears how far the run has come.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(60);
 
-/// A run that came to its end.
-#[derive(Debug)]
-pub struct Outcome {
-    /// What was written down.
-    pub history: History,
-    /// How often each basic fault began and ended. The history's coverage counts the others too.
-    pub faults: BTreeMap<FaultKind, u64>,
-}
-
-/// The basic faults of a [`Selection`].
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Deck {
-    /// What is drawn.
-    pub kinds: Vec<FaultKind>,
-    /// What does not work here, unless it was not asked for.
-    pub left_out: Vec<(FaultKind, &'static str)>,
-}
-
 /// Runs it; `stop` ends it early, in order, and then it does not count. `tell` hears every minute how far it has come.
 ///
 /// # Errors
 /// The harness failed: nothing is known about the cluster.
-pub async fn run_plan(
-    config: Config,
-    plan: &Plan,
-    stop: watch::Receiver<bool>,
-    tell: impl Fn(Progress),
-) -> Result<Outcome> {
-    let (lifecycle, partial) = (plan.lifecycle.as_ref(), plan.partial.as_deref());
-    let mut workloads = &plan.workloads[..];
-    if partial.is_some() {
-        validate_partial(&config)?;
-        // These take no offers from the framework of the partial failures.
-        workloads = &[
-            WorkloadKind::Mesos(Workload::Registers),
-            WorkloadKind::ZooKeeper(ZkWorkload::Registers),
-        ];
-    }
-    let has_default_load = workloads.is_empty() && config.workloads.is_empty() && lifecycle.is_none();
-    let mut workloads = config.chosen_workloads(workloads);
-    if let Some(lifecycle) = lifecycle {
-        workloads.retain(|kind| *kind != WorkloadKind::Mesos(Workload::Upkeep));
-        lifecycle.left_out(&config, &workloads)?;
-    }
-    let kinds = Selection::of(&config, plan)?.kinds;
+pub async fn run(config: Config, stop: watch::Receiver<bool>, tell: impl Fn(Progress)) -> Result<History> {
+    config.validate()?;
+    let has_default_load = config.workloads.is_empty() && config.lifecycle.is_none() && config.partial.is_none();
+    let (workloads, kinds) = (config.chosen_workloads(), Selection::of(&config)?.kinds);
     let config = Arc::new(config);
     fs::create_dir_all(&config.directory).with_context(|| format!("cannot create {}", config.directory.display()))?;
     let recorder = recorder(&config)?;
     recorder.record(Record::Run(describe(&config, &kinds, &workloads)));
-    let has_store = workloads.iter().any(WorkloadKind::needs_store);
-    let arena = Arc::new(preparation::arena(&config, plan, &kinds, has_store, recorder).await?);
-    let fleet = lifecycle.map(|lifecycle| RealFleet::new(Arc::clone(&arena), lifecycle).map(Arc::new));
+    let has_store = workloads.iter().any(|it| it.needs_store());
+    let arena = Arc::new(preparation::arena(&config, &kinds, has_store, recorder).await?);
+    let fleet = config
+        .lifecycle
+        .as_ref()
+        .map(|lifecycle| RealFleet::new(Arc::clone(&arena), lifecycle).map(Arc::new));
     let fleet = fleet.transpose()?;
     let sampler = Sampler::new(Arc::clone(&arena));
     let phases = tokio::select! {
@@ -176,7 +138,7 @@ pub async fn run_plan(
     if config.cluster.is_none() && had_faults {
         not_valid.extend(reached::missing(&kinds, config.duration, &tally, &counted));
         not_valid.extend(reached::missing_kills(config.leader_kills, &tally));
-        if has_default_load && plan.named_faults(&config).is_empty() {
+        if has_default_load && config.faults.is_empty() {
             not_valid.extend(reached::missing_commands(config.duration, &counted));
         }
     }
@@ -194,12 +156,7 @@ pub async fn run_plan(
     defects.extend(machine::panics(&config.directory));
     remark(&arena.recorder, RemarkKind::Defect, defects);
     remark(&arena.recorder, RemarkKind::NotValid, not_valid);
-    let history = arena.recorder.finish().context("cannot write the history")?;
-    let count = |kind: &FaultKind| Some((*kind, *tally.done.get(kind.name())?));
-    Ok(Outcome {
-        history,
-        faults: FaultKind::ALL.iter().filter_map(count).collect(),
-    })
+    arena.recorder.finish().context("cannot write the history")
 }
 
 async fn tell_progress(recorder: &Recorder, tell: impl Fn(Progress)) {
@@ -217,7 +174,7 @@ fn recorder(config: &Config) -> Result<Recorder> {
     Ok(Recorder::new(clock).with_file(BufWriter::new(file)))
 }
 
-fn describe(config: &Config, kinds: &[AnyFault], workloads: &[WorkloadKind]) -> Run {
+fn describe(config: &Config, kinds: &[FaultKind], workloads: &[Workload]) -> Run {
     // Without conditions the liveness check judges nothing: those of a cluster that is given are unknown, and partial
     // failures have their own bounds.
     let machine = match config.cluster.is_some() || kinds.is_empty() {
@@ -247,8 +204,8 @@ fn describe(config: &Config, kinds: &[AnyFault], workloads: &[WorkloadKind]) -> 
 /// All phases in order. Returns what came of the faults, if they began, and why the run does not count.
 async fn phases(
     arena: &Arc<Arena>,
-    kinds: Vec<AnyFault>,
-    workloads: &[WorkloadKind],
+    kinds: Vec<FaultKind>,
+    workloads: &[Workload],
     fleet: Option<&Arc<RealFleet>>,
     mut stop: watch::Receiver<bool>,
 ) -> Result<(Option<Tally>, Vec<String>)> {
@@ -311,7 +268,7 @@ async fn phases(
 /// The part of a run that follows its history.
 async fn restore_and_check(
     arena: &Arc<Arena>,
-    kinds: Vec<AnyFault>,
+    kinds: Vec<FaultKind>,
     fleet: &RealFleet,
     operating: Operating,
     tally: &mut Tally,
@@ -335,14 +292,14 @@ async fn restore_and_check(
 /// The two phases under load. The guard keeps the operator away from the healed masters.
 async fn hurt_and_heal<'a>(
     arena: &'a Arc<Arena>,
-    kinds: Vec<AnyFault>,
+    kinds: Vec<FaultKind>,
     faults_end: &CancellationToken,
     stop: &mut watch::Receiver<bool>,
 ) -> Result<(Tally, RwLockWriteGuard<'a, ()>)> {
     let faults = faults_end.clone().drop_guard();
     begin_phase(arena, Phase::Faults);
     let nemesis = Nemesis::new(Arc::clone(arena), kinds, Random::new(arena.config.seed));
-    let mut tally = match &arena.plan.partial {
+    let mut tally = match &arena.config.partial {
         None => nemesis.run(arena.config.duration, stop).await,
         Some(kinds) => tokio::select! {
             done = partial::one_at_a_time::run(arena, kinds) => done.map(|()| Tally::default())?,

@@ -14,7 +14,7 @@ use tokio::time::{Instant, sleep, sleep_until, timeout};
 use super::arena::Arena;
 use super::deck::Deck;
 use super::faults::{self, Begun, FaultError, Lane};
-use crate::fault::{AnyFault, FaultKind};
+use crate::fault::FaultKind;
 use crate::history::{FaultRecord, Record};
 use crate::random::Random;
 
@@ -71,7 +71,7 @@ pub(crate) struct Nemesis {
     arena: Arc<Arena>,
     dice: Random,
     deck: Deck,
-    kinds: Vec<AnyFault>,
+    kinds: Vec<FaultKind>,
     tally: Arc<Mutex<Tally>>,
     busy: BTreeMap<u64, Lane>,
     running: JoinSet<u64>,
@@ -81,7 +81,7 @@ pub(crate) struct Nemesis {
 }
 
 impl Nemesis {
-    pub(crate) fn new(arena: Arc<Arena>, kinds: Vec<AnyFault>, dice: Random) -> Self {
+    pub(crate) fn new(arena: Arc<Arena>, kinds: Vec<FaultKind>, dice: Random) -> Self {
         Nemesis {
             arena,
             dice,
@@ -179,7 +179,7 @@ impl Nemesis {
 
     async fn begin(
         &mut self,
-        kind: AnyFault,
+        kind: FaultKind,
         calm: Option<OwnedRwLockReadGuard<()>>,
         hold_no_more: &watch::Receiver<bool>,
     ) -> Result<(), FaultError> {
@@ -222,15 +222,15 @@ impl Nemesis {
             && self.lasting_since.is_none_or(|since| since.elapsed() >= LASTING_EVERY)
     }
 
-    fn hold(&mut self, kind: AnyFault, lane: Lane, mut begun: Begun, mut hold_no_more: watch::Receiver<bool>) {
-        if self.is_time_to_last() && faults::may_last(kind.recorded_as(), &begun) {
+    fn hold(&mut self, kind: FaultKind, lane: Lane, mut begun: Begun, mut hold_no_more: watch::Receiver<bool>) {
+        if self.is_time_to_last() && faults::may_last(kind, &begun) {
             begun.hold = LASTING;
             self.lasting_since = Some(Instant::now());
         }
         let number = self.next;
         self.next += 1;
         self.busy.insert(number, lane);
-        if kind == AnyFault::Basic(FaultKind::Kill) && begun.detail == faults::whether_leads(true) {
+        if kind == FaultKind::Kill && begun.detail == faults::whether_leads(true) {
             lock(&self.tally).leader_kills += 1;
         }
         tracing::info!(%kind, targets = ?begun.targets, detail = begun.detail, hold = ?begun.hold, "fault");
@@ -238,7 +238,7 @@ impl Nemesis {
         let record = FaultRecord {
             at: recorder.now(),
             number,
-            kind: kind.recorded_as(),
+            kind,
             targets: begun.targets,
             detail: begun.detail,
             ended: false,
@@ -270,7 +270,7 @@ impl Nemesis {
     }
 }
 
-fn note(tally: &Mutex<Tally>, kind: AnyFault, error: FaultError) {
+fn note(tally: &Mutex<Tally>, kind: FaultKind, error: FaultError) {
     let mut tally = lock(tally);
     match error {
         FaultError::NotNow(reason) => drop(tally.not_possible.insert(kind.name(), reason)),

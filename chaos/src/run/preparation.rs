@@ -13,56 +13,35 @@ use super::faults::{Surroundings, clock};
 use super::network::wires::Wires;
 use super::network::{NetworkKind, Switchboard};
 use super::partial::Hosts;
-use super::plan::Plan;
 use super::security::Security;
 use super::selection;
-use crate::fault::{AnyFault, FaultKind};
+use crate::fault::FaultKind;
 use crate::history::Recorder;
 
 /// Sets up everything but the processes.
 pub(super) async fn arena(
     config: &Arc<Config>,
-    plan: &Plan,
-    kinds: &[AnyFault],
+    kinds: &[FaultKind],
     has_store: bool,
     recorder: Recorder,
 ) -> Result<Arena> {
     let (switchboard, around) = (Switchboard::new(), selection::look(config.network)?);
-    let (places, basic) = (
-        cluster::places(config, plan),
-        Vec::from_iter(kinds.iter().map(|it| it.recorded_as())),
-    );
-    let environment = clocks(config, places, &basic, &around)?;
+    let places = cluster::places(config);
+    let environment = clocks(config, places, kinds, &around)?;
     let faketime = around.faketime.clone().filter(|_| !environment.is_empty());
     let wires = wires(config, places).await?;
-    let mut cluster = Cluster::lay_out(
-        Arc::clone(config),
-        plan,
-        &switchboard,
-        wires.clone(),
-        environment,
-        has_store,
-    )
-    .await?;
-    if let Some(add_tls) = plan.secure {
+    let mut cluster = Cluster::lay_out(Arc::clone(config), &switchboard, wires.clone(), environment, has_store).await?;
+    if let Some(add_tls) = config.secure {
         let security = Security::create(config, &cluster, add_tls, faketime).await?;
         cluster.secure(security);
     }
-    let has_partial = plan.partial.is_some() || kinds.iter().any(|it| matches!(it, AnyFault::Partial(_)));
+    let has_partial = config.partial.is_some() || kinds.iter().any(|it| it.is_partial());
     let hosts = match has_partial && config.cluster.is_none() {
-        true => Some(Arc::new(Hosts::prepare(config, plan, &mut cluster).await?)),
+        true => Some(Arc::new(Hosts::prepare(config, &mut cluster).await?)),
         false => None,
     };
-    let disks = disks(config, places, &basic, &around).await?;
-    let mut arena = Arena::new(
-        Arc::clone(config),
-        plan.clone(),
-        cluster,
-        switchboard,
-        wires,
-        disks,
-        recorder,
-    )?;
+    let disks = disks(config, places, kinds, &around).await?;
+    let mut arena = Arena::new(Arc::clone(config), cluster, switchboard, wires, disks, recorder)?;
     arena.hosts = hosts;
     Ok(arena)
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::nemesis::Tally;
-use crate::fault::{AnyFault, FaultKind};
+use crate::fault::FaultKind;
 
 /// A run of this length has time for everything.
 const LONG: Duration = Duration::from_secs(600);
@@ -92,7 +92,7 @@ pub(super) fn missing_commands(duration: Duration, counted: &BTreeMap<String, u6
 
 /// Why the run does not count: faults that never came, and what a long run did not reach.
 pub(super) fn missing(
-    kinds: &[AnyFault],
+    kinds: &[FaultKind],
     duration: Duration,
     tally: &Tally,
     counted: &BTreeMap<String, u64>,
@@ -112,12 +112,9 @@ pub(super) fn missing(
         missing.push("network faults were injected, but no packet was dropped".to_owned());
     }
     if duration >= LONG {
-        let expected = EXPECTED.iter().filter(|expected| {
-            expected
-                .after
-                .iter()
-                .any(|kind| kinds.contains(&AnyFault::Basic(*kind)))
-        });
+        let expected = EXPECTED
+            .iter()
+            .filter(|expected| expected.after.iter().any(|kind| kinds.contains(&*kind)));
         let unreached = expected.filter(|expected| counted.get(expected.counter).copied().unwrap_or(0) == 0);
         missing.extend(unreached.map(|expected| format!("not reached: {}", expected.counter)));
     }
@@ -149,7 +146,7 @@ mod tests {
 
     #[test]
     fn a_fault_that_never_came_and_what_a_long_run_did_not_reach_are_named() {
-        let kinds = [FaultKind::Kill, FaultKind::Snapshot].map(AnyFault::Basic);
+        let kinds = [FaultKind::Kill, FaultKind::Snapshot];
         let mut tally = Tally::default();
         tally.done.insert(FaultKind::Kill.name(), 3);
         let counted = BTreeMap::from([("raft/elections_by_takeover".to_owned(), 1)]);

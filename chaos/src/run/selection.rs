@@ -3,17 +3,15 @@
 use super::config::{Config, UsageError};
 use super::faults::{self, Surroundings};
 use super::network::NetworkKind;
-use super::plan::Plan;
-use crate::fault::AnyFault;
+use crate::fault::FaultKind;
 
 /// The faults that a run draws from, and why it does not draw from others.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Selection {
     /// What is drawn.
-    pub kinds: Vec<AnyFault>,
+    pub kinds: Vec<FaultKind>,
     /// What would be drawn if it worked here, each with the reason.
-    pub left_out: Vec<(AnyFault, &'static str)>,
+    pub left_out: Vec<(FaultKind, &'static str)>,
 }
 
 pub(super) fn look(network: NetworkKind) -> Result<Surroundings, UsageError> {
@@ -26,15 +24,15 @@ impl Selection {
     /// # Errors
     /// Why there can be no such network here.
     pub fn available(network: NetworkKind) -> Result<Selection, UsageError> {
-        Selection::among(AnyFault::all(), network, 0)
+        Selection::among(FaultKind::ALL.iter().copied(), network, 0)
     }
 
     /// The faults of a run.
     ///
     /// # Errors
     /// A fault was asked for by name that does not work here, or the network does not.
-    pub fn of(config: &Config, plan: &Plan) -> Result<Selection, UsageError> {
-        let named = plan.named_faults(config);
+    pub fn of(config: &Config) -> Result<Selection, UsageError> {
+        let named = config.faults.clone();
         if config.cluster.is_some() {
             let problem = match (&config.hook, named.is_empty()) {
                 (Some(_), true) => "--hook needs --faults to list the faults that it supports",
@@ -48,10 +46,13 @@ impl Selection {
             };
             return Err(UsageError(problem.to_owned()));
         }
-        let is_default = |kind: &AnyFault| named.is_empty() && matches!(kind, AnyFault::Basic(_));
-        let is_wanted = |kind: &AnyFault| plan.all_faults || named.contains(kind) || is_default(kind);
-        let wanted = AnyFault::all().filter(|kind| plan.partial.is_none() && is_wanted(kind));
-        let selection = Selection::among(wanted, config.network, plan.spares)?;
+        let is_default = |kind: &FaultKind| named.is_empty() && kind.is_basic();
+        let is_wanted = |kind: &FaultKind| config.all_faults || named.contains(kind) || is_default(kind);
+        let wanted = FaultKind::ALL
+            .iter()
+            .copied()
+            .filter(|kind| config.partial.is_none() && is_wanted(kind));
+        let selection = Selection::among(wanted, config.network, config.spares)?;
         match selection.left_out.iter().find(|(kind, _)| named.contains(kind)) {
             Some((kind, reason)) => Err(UsageError(format!("--faults={kind}: not available: {reason}"))),
             None => Ok(selection),
@@ -59,7 +60,7 @@ impl Selection {
     }
 
     fn among(
-        kinds: impl Iterator<Item = AnyFault>,
+        kinds: impl Iterator<Item = FaultKind>,
         network: NetworkKind,
         spares: usize,
     ) -> Result<Selection, UsageError> {

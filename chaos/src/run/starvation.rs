@@ -39,7 +39,7 @@ pub(super) async fn measure(arena: &Arena) {
         let idle = idle_now.saturating_sub(idle_before);
         tracing::debug!(longest, idle, "measured the waits for a CPU");
         if is_starved(now - since, longest, idle) {
-            arena.recorder.note(&Note::Starved { since });
+            arena.recorder.note(Note::Starved { since });
         }
         (since, before, idle_before) = (now, waits, idle_now);
     }

@@ -1,22 +1,8 @@
 //! Finds out whether the cluster under test has a ZooKeeper store, and where.
 
-use std::path::Path;
-use std::process::Command;
-
 use anyhow::{Context, Result, ensure};
 use client::{Encoding, MasterList, Operator};
 use serde_json::Value;
-
-use super::config::Config;
-
-/// Whether the binaries under test have `--zk_store`. Earlier releases do not.
-pub(super) fn is_supported(config: &Config) -> bool {
-    let has_flag = |program: &Path| {
-        let help = Command::new(program).args(["master", "--help"]).output();
-        help.is_ok_and(|help| String::from_utf8_lossy(&help.stdout).contains("--zk_store"))
-    };
-    has_flag(&config.program) && config.other_program.as_deref().is_none_or(has_flag)
-}
 
 /// The ZooKeeper addresses of an existing cluster, and whether they use TLS.
 pub(super) async fn discover(masters: &MasterList) -> Result<(Vec<String>, bool)> {

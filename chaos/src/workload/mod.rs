@@ -13,7 +13,6 @@
 pub(crate) mod agents;
 mod events;
 mod frameworks;
-mod kind;
 mod reads;
 mod registers;
 mod reservations;
@@ -28,27 +27,25 @@ mod volumes;
 mod zookeeper;
 
 use std::collections::BTreeMap;
-use std::fmt::{Display, Formatter};
 use std::future::Future;
 use std::io;
 use std::net::Ipv4Addr;
 use std::pin::Pin;
-use std::str::FromStr;
 use std::time::Duration;
 
 use client::{MasterList, SchedulerConfigError};
 use seams::Seams;
+use strum::{Display, EnumMessage, EnumString, IntoStaticStr, VariantArray};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
 pub use self::agents::fleet;
-pub use self::kind::WorkloadKind;
 pub(crate) use self::registers::write_weight;
 pub(crate) use self::scribe::{Scribe, done, of_failed_write};
 pub(crate) use self::sights::hex;
-pub use self::zookeeper::{ZkOptions, ZkWorkload};
+pub use self::zookeeper::ZkOptions;
 
 use crate::history::Recorder;
 use crate::hollow::any_port;
@@ -155,6 +152,8 @@ pub struct Options {
     pub executors: bool,
     /// Whether tasks survive that their agent is away.
     pub checkpoint: bool,
+    /// For the workloads of the ZooKeeper store.
+    pub zookeeper: ZkOptions,
 }
 
 /// What a workload has done.
@@ -203,57 +202,85 @@ pub enum HarnessError {
 /// A workload under way.
 pub type Running = Pin<Box<dyn Future<Output = Result<Summary, HarnessError>> + Send>>;
 
-macro_rules! workloads {
-    ($($kind:ident = $name:literal, $run:path, $what:literal;)*) => {
-        /// A kind of workload.
-        #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-        pub enum Workload {
-            $(#[doc = $what] $kind,)*
-        }
-
-        impl Workload {
-            /// All of them.
-            pub const ALL: &'static [Workload] = &[$(Workload::$kind,)*];
-
-            /// As it is typed and recorded.
-            pub const fn name(self) -> &'static str {
-                match self { $(Workload::$kind => $name,)* }
-            }
-
-            /// One line for people.
-            pub const fn what(self) -> &'static str {
-                match self { $(Workload::$kind => $what,)* }
-            }
-
-            /// Runs until `world.stop` is cancelled and what is open then is finished.
-            ///
-            /// Errors: see [`HarnessError`].
-            /// Cancel safety: when dropped, its clients die at once; calls under way are unknown.
-            pub fn run(self, world: World, options: Options) -> Running {
-                let scribe = Scribe::new(world.recorder.clone());
-                self.run_with(world, options, scribe)
-            }
-
-            /// The same with a scribe that the caller can watch.
-            pub(crate) fn run_with(self, world: World, options: Options, scribe: Scribe) -> Running {
-                match self { $(Workload::$kind => Box::pin($run(world, options, scribe)),)* }
-            }
-        }
-    };
+/// A kind of workload. `mesoraft chaos workloads` prints the comments.
+#[derive(
+    Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Display, EnumMessage, EnumString, IntoStaticStr, VariantArray,
+)]
+#[strum(serialize_all = "kebab-case", parse_err_ty = String, parse_err_fn = unknown)]
+pub enum Workload {
+    /// frameworks launch, acknowledge, kill, reconcile and read tasks, also with stale offers
+    Tasks,
+    /// frameworks register, fail over, compete for their id, update their info and are torn down
+    Frameworks,
+    /// hollow agents are paused, killed and restarted, with their tasks or as new agents
+    Agents,
+    /// operator event subscribers reconnect and resume, or start from scratch
+    Events,
+    /// quotas and weights are written and read, at the leader and at followers
+    Registers,
+    /// operators reserve, unreserve and read the disk resources of agents
+    Reservations,
+    /// frameworks reserve offered disk, and create, resize and destroy volumes
+    Volumes,
+    /// operators deactivate, drain and reactivate agents, and take machines down and up
+    Upkeep,
+    /// ZooKeeper sessions write, compare-and-set, sync, read and pipeline, and move between masters
+    ZkRegisters,
+    /// ZooKeeper sessions queue for a lock and update a node under it; some stall while they hold it
+    ZkLocks,
+    /// ZooKeeper sessions join a group, then only read, and close, stall or vanish; another lists it
+    ZkEphemerals,
+    /// ZooKeeper sessions set data, child and persistent watches on changing nodes, and restore them
+    ZkWatches,
 }
 
-workloads! {
-    Tasks = "tasks", tasks::run, "frameworks launch, acknowledge, kill, reconcile and read tasks, also with stale offers";
-    Frameworks = "frameworks", frameworks::run, "frameworks register, fail over, compete for their id, update their info and are torn down";
-    Agents = "agents", agents::run, "hollow agents are paused, killed and restarted, with their tasks or as new agents";
-    Events = "events", events::run, "operator event subscribers reconnect and resume, or start from scratch";
-    Registers = "registers", registers::run, "quotas and weights are written and read, at the leader and at followers";
-    Reservations = "reservations", reservations::run, "operators reserve, unreserve and read the disk resources of agents";
-    Volumes = "volumes", volumes::run, "frameworks reserve offered disk, and create, resize and destroy volumes";
-    Upkeep = "upkeep", upkeep::run, "operators deactivate, drain and reactivate agents, and take machines down and up";
+fn unknown(name: &str) -> String {
+    crate::unknown_name("workload", name, Workload::ALL)
 }
 
 impl Workload {
+    /// All of them.
+    pub const ALL: &[Workload] = Workload::VARIANTS;
+
+    /// As it is typed and recorded.
+    pub fn name(self) -> &'static str {
+        self.into()
+    }
+
+    /// One line for people.
+    pub fn what(self) -> &'static str {
+        self.get_documentation().unwrap_or_default()
+    }
+
+    /// Whether it uses the ZooKeeper store, and not the Mesos APIs.
+    pub fn needs_store(self) -> bool {
+        self >= Workload::ZkRegisters
+    }
+
+    /// Runs until `world.stop` is cancelled and what is open then is finished.
+    ///
+    /// Errors: see [`HarnessError`].
+    /// Cancel safety: when dropped, its clients die at once; calls under way are unknown.
+    pub fn run(self, world: World, options: Options) -> Running {
+        let scribe = Scribe::new(world.recorder.clone());
+        self.run_with(world, options, scribe)
+    }
+
+    /// The same with a scribe that the caller can watch.
+    pub(crate) fn run_with(self, world: World, options: Options, scribe: Scribe) -> Running {
+        match self {
+            Workload::Tasks => Box::pin(tasks::run(world, options, scribe)),
+            Workload::Frameworks => Box::pin(frameworks::run(world, options, scribe)),
+            Workload::Agents => Box::pin(agents::run(world, options, scribe)),
+            Workload::Events => Box::pin(events::run(world, options, scribe)),
+            Workload::Registers => Box::pin(registers::run(world, options, scribe)),
+            Workload::Reservations => Box::pin(reservations::run(world, options, scribe)),
+            Workload::Volumes => Box::pin(volumes::run(world, options, scribe)),
+            Workload::Upkeep => Box::pin(upkeep::run(world, options, scribe)),
+            _ => Box::pin(zookeeper::run(self, world, options.zookeeper, scribe)),
+        }
+    }
+
     /// Some clients at a rate that a simulation and a small machine bear.
     pub fn options(self) -> Options {
         let (clients, rate, objects) = match self {
@@ -265,6 +292,8 @@ impl Workload {
             Workload::Reservations => (3, 10.0, 1),
             Workload::Volumes => (2, 5.0, 1),
             Workload::Upkeep => (2, 5.0, 1),
+            // Those of the store go by their own options.
+            _ => (1, 1.0, 1),
         };
         Options {
             name: self.name().to_owned(),
@@ -280,35 +309,8 @@ impl Workload {
             ends_agents: false,
             executors: false,
             checkpoint: true,
+            zookeeper: ZkOptions::new(Vec::new()),
         }
-    }
-}
-
-impl Display for Workload {
-    fn fmt(&self, formatter: &mut Formatter<'_>) -> std::fmt::Result {
-        formatter.write_str(self.name())
-    }
-}
-
-/// A name that no workload has.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("unknown workload '{name}'; expected one of: {}", names())]
-pub struct UnknownWorkload {
-    /// What was asked for.
-    pub name: String,
-}
-
-fn names() -> String {
-    let names: Vec<_> = WorkloadKind::all().map(WorkloadKind::name).collect();
-    names.join(", ")
-}
-
-impl FromStr for Workload {
-    type Err = UnknownWorkload;
-
-    fn from_str(name: &str) -> Result<Self, UnknownWorkload> {
-        let found = Workload::ALL.iter().find(|kind| kind.name() == name);
-        found.copied().ok_or_else(|| UnknownWorkload { name: name.to_owned() })
     }
 }
 

@@ -210,6 +210,6 @@ fn sight_name(sight: &Sight) -> &'static str {
         Sight::KillReceived { .. } => "kill-received",
         Sight::AgentEnded { .. } => "agent-ended",
         Sight::StreamBegun { .. } => "stream-begun",
-        Sight::StreamEvent { .. } => "stream-event",
+        Sight::StreamEvent { .. } | Sight::Note(_) | Sight::ZooKeeper { .. } => "stream-event",
     }
 }

@@ -24,7 +24,7 @@ pub(crate) struct Cluster {
 
 impl Cluster {
     pub(crate) async fn start(count: u64) -> Self {
-        let ports: Vec<u16> = (0..count).map(|_| test_ports::free_port()).collect();
+        let ports: Vec<u16> = (0..count).map(|_| local_cluster::ports::free_port()).collect();
         let members: BTreeMap<u64, String> = (1..)
             .zip(ports.iter().map(|port| format!("127.0.0.1:{port}")))
             .collect();

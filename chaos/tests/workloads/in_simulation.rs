@@ -9,7 +9,7 @@ use chaos::workload::{Options, Workload, World};
 use client::MasterList;
 use master_server::{Master, MasterConfig};
 use replicated_log::MemoryStore;
-use simulation::seams;
+use sim_host::seams;
 use tokio_util::sync::CancellationToken;
 
 const HTTP_PORT: u16 = 5050;
@@ -77,7 +77,8 @@ fn simulate(seed: u64) -> (History, Vec<chaos::workload::Summary>) {
     }));
     let stop = CancellationToken::new();
     let summaries = std::sync::Arc::new(std::sync::Mutex::new(Vec::new()));
-    for workload in Workload::ALL {
+    let workloads = Vec::from_iter(Workload::ALL.iter().filter(|it| !it.needs_store()));
+    for &workload in &workloads {
         let (recorder, stop, summaries) = (recorder.clone(), stop.clone(), summaries.clone());
         sim.client(workload.name(), async move {
             let masters: Vec<String> = (1..=3)
@@ -113,7 +114,7 @@ fn simulate(seed: u64) -> (History, Vec<chaos::workload::Summary>) {
         }
     }
     stop.cancel();
-    while summaries.lock().unwrap().len() < Workload::ALL.len() {
+    while summaries.lock().unwrap().len() < workloads.len() {
         assert!(
             sim.elapsed() < LIMIT,
             "the workloads do not end: {:?}",

@@ -7,9 +7,9 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use client::{MasterList, Notice, Scheduler, SchedulerConfig};
-use master_server::{Config, Master};
+use master_server::{Master, MasterConfig};
 use proto::v1::FrameworkInfo;
-use simulation::seams;
+use sim_host::seams;
 
 const HTTP_PORT: u16 = 5050;
 const RAFT_PORT: u16 = 5150;
@@ -24,12 +24,12 @@ fn name(node_id: u64) -> String {
     format!("master{node_id}")
 }
 
-fn config(node_id: u64) -> Config {
+fn config(node_id: u64) -> MasterConfig {
     let address = |node_id: u64| match turmoil::lookup(name(node_id)) {
         IpAddr::V4(address) => address,
         IpAddr::V6(address) => panic!("the simulation has IPv4 addresses only, not {address}"),
     };
-    Config {
+    MasterConfig {
         node_id,
         // turmoil binds to every address of a host, or to none.
         ip: Ipv4Addr::UNSPECIFIED,
@@ -40,7 +40,7 @@ fn config(node_id: u64) -> Config {
         initial_cluster: (1..=3)
             .map(|id| (id, format!("{}:{RAFT_PORT}", address(id))))
             .collect::<BTreeMap<_, _>>(),
-        ..Config::default()
+        ..MasterConfig::default()
     }
 }
 
@@ -89,7 +89,7 @@ fn a_framework_keeps_its_id_when_the_leading_master_dies_on_a_simulated_network(
         .build();
     for node_id in 1..=3 {
         sim.host(name(node_id), move || async move {
-            let master = Master::start(config(node_id), seams(node_id)).await?;
+            let master = Master::open(config(node_id), seams(node_id)).await?;
             let reason = master.failed().await;
             Err(reason.into())
         });

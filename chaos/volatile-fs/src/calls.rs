@@ -2,12 +2,12 @@
 
 use std::ffi::OsStr;
 use std::thread;
-use std::time::{Duration, Instant, SystemTime};
+use std::time::{Duration, Instant};
 
 use fuser::{
-    BsdFileFlags, Errno, FileAttr, FileHandle, FileType, Filesystem, FopenFlags, Generation, INodeNo, LockOwner,
-    OpenFlags, RenameFlags, ReplyAttr, ReplyCreate, ReplyData, ReplyDirectory, ReplyEmpty, ReplyEntry, ReplyOpen,
-    ReplyStatfs, ReplyWrite, Request, TimeOrNow, WriteFlags,
+    Errno, FileAttr, FileHandle, FileType, Filesystem, FopenFlags, Generation, INodeNo, LockOwner, Mode, OpenFlags,
+    Owner, RenameFlags, ReplyAttr, ReplyCreate, ReplyData, ReplyDirectory, ReplyEmpty, ReplyEntry, ReplyOpen,
+    ReplyStatfs, ReplyWrite, Request, SecurityContext, SetAttr, WriteFlags,
 };
 
 use crate::VolatileFs;
@@ -101,23 +101,14 @@ impl Filesystem for VolatileFs {
         &self,
         _request: &Request,
         node: INodeNo,
-        _mode: Option<u32>,
-        _uid: Option<u32>,
-        _gid: Option<u32>,
-        size: Option<u64>,
-        _atime: Option<TimeOrNow>,
-        _mtime: Option<TimeOrNow>,
-        _ctime: Option<SystemTime>,
+        changes: SetAttr,
         _handle: Option<FileHandle>,
-        _crtime: Option<SystemTime>,
-        _chgtime: Option<SystemTime>,
-        _bkuptime: Option<SystemTime>,
-        _flags: Option<BsdFileFlags>,
+        _kills_setuid: bool,
         reply: ReplyAttr,
     ) {
         let mut disk = self.disk();
         let faults = disk.faults;
-        let resized = match size {
+        let resized = match changes.size {
             None => Ok(()),
             Some(_) if faults.fail_writes => Err(Errno::EIO),
             Some(size) => disk
@@ -134,7 +125,17 @@ impl Filesystem for VolatileFs {
         answer_attributes(resized.and_then(|()| disk.nodes.attributes(node)), reply);
     }
 
-    fn mkdir(&self, _request: &Request, parent: INodeNo, name: &OsStr, _mode: u32, _umask: u32, reply: ReplyEntry) {
+    fn mkdir(
+        &self,
+        _request: &Request,
+        parent: INodeNo,
+        name: &OsStr,
+        _mode: Mode,
+        _umask: Mode,
+        _owner: Owner,
+        _contexts: &[SecurityContext<'_>],
+        reply: ReplyEntry,
+    ) {
         answer_entry(self.make(parent, name, Node::directory()), reply);
     }
 
@@ -154,13 +155,14 @@ impl Filesystem for VolatileFs {
         new_parent: INodeNo,
         new_name: &OsStr,
         _flags: RenameFlags,
+        _owner: Option<Owner>,
         reply: ReplyEmpty,
     ) {
         let renamed = self.disk().nodes.rename((parent, name), (new_parent, new_name));
         answer_empty(renamed, reply);
     }
 
-    fn open(&self, _request: &Request, node: INodeNo, _flags: OpenFlags, reply: ReplyOpen) {
+    fn open(&self, _request: &Request, node: INodeNo, _flags: OpenFlags, _kills_setuid: bool, reply: ReplyOpen) {
         self.disk().nodes.open(node, 1);
         reply.opened(FileHandle(0), FopenFlags::empty());
     }
@@ -184,9 +186,12 @@ impl Filesystem for VolatileFs {
         _request: &Request,
         parent: INodeNo,
         name: &OsStr,
-        _mode: u32,
-        _umask: u32,
-        _flags: i32,
+        _mode: Mode,
+        _umask: Mode,
+        _flags: OpenFlags,
+        _kills_setuid: bool,
+        _owner: Owner,
+        _contexts: &[SecurityContext<'_>],
         reply: ReplyCreate,
     ) {
         match self.make(parent, name, Node::file()) {

@@ -142,7 +142,7 @@ impl Args {
     }
 }
 
-/// Not `user_file::read`, because a body may be binary and is sent unchanged.
+/// Not `user_text::read`, because a body may be binary and is sent unchanged.
 fn body(data: &str) -> Result<Vec<u8>> {
     let source: Box<dyn Read + '_> = match data.strip_prefix('@') {
         Some("-") => Box::new(std::io::stdin()),

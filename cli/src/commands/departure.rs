@@ -28,9 +28,8 @@ fn warnings(overview: &Overview, is_drained: bool, is_leaving: impl Fn(&str, &st
     let mut warnings = Vec::new();
     for cluster in &overview.clusters {
         let leaves = |member: &&MemberStatus| is_leaving(&member.agent_id, &member.ip);
-        let (name, hosts) = (&cluster.name, overview.full(cluster).details.member_hosts);
-        // Managers before 0.7.0 list only the current members.
-        if hosts.iter().any(|(id, ip)| is_leaving(id, ip)) || cluster.members.iter().any(|it| leaves(&it)) {
+        let (name, hosts) = (&cluster.name, &cluster.details.member_hosts);
+        if hosts.iter().any(|(id, ip)| is_leaving(id, ip)) {
             warnings.push(knowledge(name));
         }
         let voters = || cluster.members.iter().filter(|it| it.role == "voter");

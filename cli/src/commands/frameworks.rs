@@ -88,7 +88,7 @@ async fn run(operator: &Operator, action: Action) -> anyhow::Result<()> {
             let id = views::framework_id(operator, Some(&framework)).await?;
             view.show_with_usage(
                 async |details| views::read(operator, path::FRAMEWORK, &[("id", &id), details]).await,
-                |page: &FrameworkPage| tasks::table::usages(&page.workload),
+                |page: &FrameworkPage| tasks::table::usages(&page.tasks),
                 details,
             )
             .await
@@ -138,7 +138,7 @@ fn list(frameworks: &List<FrameworkRow>) -> Vec<String> {
     )
 }
 
-fn details(view @ FrameworkPage { workload, .. }: &FrameworkPage) -> Vec<String> {
+fn details(view: &FrameworkPage) -> Vec<String> {
     let row = &view.framework;
     let timeout = view
         .failover_timeout_seconds
@@ -173,5 +173,5 @@ fn details(view @ FrameworkPage { workload, .. }: &FrameworkPage) -> Vec<String>
             ]
         },
     );
-    [head, offers, tasks::table::list(&workload.task_items(&view.tasks))].join(&String::new())
+    [head, offers, tasks::table::list(&view.tasks)].join(&String::new())
 }

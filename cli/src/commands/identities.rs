@@ -323,7 +323,7 @@ impl Adopt {
         let masters = Operator::new(&masters, Encoding::Json, seams);
         if masters.enrollment::<Trust>(&Call::Trust).await?.is_err() {
             let stored = issuer::bootstrap(&masters, &keys, &[Change::SetAuthority(Arc::new(authority))]).await;
-            stored.context("cannot store the authority, which needs release 0.6.0 or later on all masters")?;
+            stored.context("cannot store the authority")?;
         }
         super::tokens::print_join_commands(&masters, manager_key.is_some(), true).await
     }

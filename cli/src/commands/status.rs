@@ -2,8 +2,8 @@
 
 use std::process::ExitCode;
 
+use cli_status::Report;
 use client::MasterList;
-use cluster_status::Report;
 
 use crate::credential::CredentialFlag;
 use crate::flags::Declaration;
@@ -31,7 +31,7 @@ pub(crate) fn main(args: Args) -> anyhow::Result<ExitCode> {
     let report = super::run_command(async {
         let look = async |masters| {
             let masters = args.credential.for_masters(masters)?;
-            Ok(cluster_status::look(&masters, &masters.seams()).await)
+            Ok(cli_status::look(&masters, &masters.seams()).await)
         };
         let report: Report = look(args.master.clone()).await?;
         // An identity's list can be a minute old, and a master that has left since would be reported as down.

@@ -126,7 +126,7 @@ pub(super) fn apply(command: Command, environment: &BTreeMap<String, String>) ->
     let Some(file) = locate(environment) else {
         return Ok(command);
     };
-    let settings = match user_file::read(&file, user_file::Kind::Config) {
+    let settings = match user_text::read(&file, user_text::Kind::Config) {
         Ok(text) => parse(&text, file.parent().unwrap_or(Path::new("")), home.as_deref()),
 
         Err(error) => Err(error.to_string()),

@@ -8,9 +8,8 @@ use std::path::PathBuf;
 use std::process::Command as Process;
 
 use clap::Command;
-use user_file::Kind;
+use user_text::Kind;
 
-use super::formerly_ignored;
 use super::mesos::{Daemon, Fate, Flag, Group};
 use super::{Unread, spelling, table};
 
@@ -217,7 +216,7 @@ impl Reader<'_> {
                     "rate_limits" => Kind::RateLimits,
                     _ => Kind::FlagValue,
                 };
-                match user_file::read(path, kind) {
+                match user_text::read(path, kind) {
                     Ok(text) => {
                         if name == "resources" && text.trim().is_empty() {
                             let warning = format!("{origin}: {path} is empty, so all detected resources are offered");
@@ -225,12 +224,6 @@ impl Reader<'_> {
                         }
                         self.settings.from_files.insert(name.to_owned());
                         Ok(Some(format!("--{name}={}", text.trim_end())))
-                    }
-                    Err(error) if formerly_ignored::contains(self.daemon, name) => {
-                        self.settings
-                            .warnings
-                            .push(format!("{origin} is ignored: cannot read {path}: {error}"));
-                        Ok(None)
                     }
                     Err(error) => Err(Unread::Unavailable(format!("{origin}: cannot read {path}: {error}"))),
                 }

@@ -1,4 +1,4 @@
-//! Values that are accepted, as they are by Apache Mesos and earlier releases, but probably do not say what their author meant.
+//! Values that are accepted, as they are by Apache Mesos, but probably do not say what their author meant.
 //!
 //! What is invalid is left to the flag's own parser. No warning quotes a JSON value, which may be a secret.
 
@@ -107,7 +107,7 @@ fn misnamed_resource(item: &str) -> Option<String> {
 fn json_text(value: &str) -> Option<String> {
     // A pipe can be read only once.
     match value.starts_with('/') && std::path::Path::new(value).is_file() {
-        true => user_file::read(value, user_file::Kind::FlagValue).ok(),
+        true => user_text::read(value, user_text::Kind::FlagValue).ok(),
         false => Some(value.to_owned()),
     }
 }

@@ -6,7 +6,6 @@
 pub(crate) mod config_file;
 mod daemon;
 mod declaration;
-mod formerly_ignored;
 mod mesos;
 mod misspelt;
 mod mistakes;
@@ -132,7 +131,6 @@ fn understand(
     let behind = words.split_off(1);
     let mut settings = daemon::understand(daemon, command, behind, environment)
         .map_err(|unread| unread.of_command(daemon.subcommand()))?;
-    formerly_ignored::tolerate(daemon, command, &mut settings);
     let mistakes =
         mistakes::find(&settings.arguments).map_err(|it| Unread::Refused(it).of_command(daemon.subcommand()));
     settings.warnings.extend(mistakes?);

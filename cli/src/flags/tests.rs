@@ -441,39 +441,6 @@ fn a_probable_mistake_gets_a_warning_with_its_cause_and_its_correction_gets_none
 }
 
 #[test]
-fn what_release_0_3_0_ignored_does_not_prevent_a_start() {
-    for (line, cause) in [
-        ("master --weights=web:3", "ROLE=WEIGHT"),
-        ("master --weights=file:///missing", "cannot read /missing"),
-        ("master --weights", "value is required"),
-        ("master --max_completed_frameworks=-1", "'-1'"),
-        ("master --filter_gpu_resources=yes", "'yes'"),
-        (
-            "master --no-require_agent_domain --require_agent_domain=0",
-            "more than once",
-        ),
-        (
-            "master --registry_max_agent_age=1days --registry_max_agent_age=2days",
-            "more than once",
-        ),
-        ("agent --hostname_lookup no", "'no'"),
-    ] {
-        let warning = warnings(&Vec::from_iter(line.split(' ')));
-        assert!(warning.contains(cause), "{line}: {warning}");
-    }
-    assert_eq!(
-        understood("master --weights=a=1 --weights=b=2", &[]).unwrap(),
-        "master --weights=b=2"
-    );
-    let restricting = "master --require_agent_domain=yes";
-    assert_eq!(
-        understood(restricting, &[]).unwrap(),
-        restricting,
-        "it is left to be rejected"
-    );
-}
-
-#[test]
 fn a_misspelt_variable_is_reported_with_the_nearest_name_and_those_of_other_programs_are_not() {
     let root = built();
     for (line, given, nearest) in [

@@ -14,7 +14,7 @@ use seams::Seams;
 use tls::pki::online::{self, Signer};
 use tls::pki::{Authority as Port, Holder};
 use tls::{PeerCertificate, TlsNetwork};
-use user_file::Kind;
+use user_text::Kind;
 
 use super::{IdentityDir, now};
 use crate::duration::MesosDuration;
@@ -271,7 +271,7 @@ impl enrollment::Issuer for Issuer {
             ("former_ca_file", &self.former_ca_file, Kind::Certificate),
         ] {
             if let Some(path) = path {
-                let text = user_file::read(path.to_string_lossy().trim_start_matches("file://"), kind);
+                let text = user_text::read(path.to_string_lossy().trim_start_matches("file://"), kind);
                 files.insert(
                     flag.to_owned(),
                     text.map_err(|error| format!("the leader cannot read its --{flag}: {error}"))?,

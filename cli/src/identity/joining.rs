@@ -132,7 +132,6 @@ impl Session {
         mut join: Join,
         holders: &[(Role, IdentityDir)],
         claim: impl Fn(&Role) -> Result<Claim>,
-        retire: impl AsyncFn(&Role) -> Result<()>,
     ) -> Result<Admission> {
         for _ in 0..=holders.len() {
             (join.requests, join.claims) = (Vec::new(), Vec::new());
@@ -143,11 +142,11 @@ impl Session {
             }
             match self.call(&Call::Join(join.clone())).await? {
                 Err(Denial::NeedsNewKey(name))
-                    if let Some((role, directory)) = holders.iter().find(|(role, _)| role.name() == name) =>
+                    if let Some((role, directory)) = holders.iter().find(|(role, _)| role.name() == name)
+                        // A member that was removed since the inspection still has its data, which a repeated join sets aside.
+                        && (*role != Role::Master || join.node_id.is_none()) =>
                 {
-                    retire(role).await?;
                     directory.discard()?;
-                    join.node_id.take_if(|_| *role == Role::Master);
                 }
                 Err(Denial::UnknownToken) if self.token.is_none() => bail!(Denial::UnknownIdentity),
                 outcome => return Ok(outcome?),
@@ -175,9 +174,7 @@ impl Session {
         );
         private::create_directory(directory.path())?;
         let holders = [(role.clone(), directory.clone())];
-        let admission = self
-            .enroll(join, &holders, |role| directory.claim(role), async |_| Ok(()))
-            .await?;
+        let admission = self.enroll(join, &holders, |role| directory.claim(role)).await?;
         let mut bundle = admission
             .bundles
             .into_iter()
@@ -253,7 +250,6 @@ async fn find_root(token: &JoinToken, listed: &[String], contacts: &Contacts, de
 /// addresses. The other one may still list them all, so only `--master` chooses that.
 fn choose(one: Found, other: Found, listed: &[String], contacts: &Contacts) -> Result<Found> {
     let (first, second) = (&one.1.lineage, &other.1.lineage);
-    // Release 0.6.0 does not identify its cluster.
     if first == second || first.len().max(second.len()) < 2 {
         return Ok(one);
     }

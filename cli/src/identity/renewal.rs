@@ -9,7 +9,7 @@ use anyhow::{Context, Result, bail};
 use client::{MasterList, Operator};
 use enrollment::{Bundle, Call, Change, Denial, Identity, Role};
 use master_server::SecretsKeys;
-use recurring::RecurringBy;
+use seams::RecurringBy;
 use seams::address::{host, is_port_name, port_name};
 use tokio::sync::oneshot;
 
@@ -126,8 +126,6 @@ impl IdentityDir {
         Ok(match (moved, refreshed) {
             // A master may be reached at any of its hosts.
             (Err(_), Ok(bundle)) if bundle.identity.hosts.contains(&location.ip().to_string()) => bundle,
-            // Release 0.6.0 does not know the call.
-            (Err(Denial::Invalid(_)), Err(denial)) => bail!(denial),
             (moved, _) => moved.with_context(|| format!("cannot move the identity to {}", location.ip()))?,
         })
     }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use master_server::health::{Finding, Member, Topic};
+use master_server::health::{Finding, FindingKind, Member};
 use replicated_log::Repair;
 
 use super::replica::Replica;
@@ -10,11 +10,11 @@ use super::replica::Replica;
 /// The texts, with a reference after each group of one entry.
 pub(super) fn with_references(findings: &[Finding]) -> Vec<String> {
     let group = |group: &[Finding]| {
-        let reference = group[0].topic.runbook().map(|entry| format!("  see {entry}"));
+        let reference = group[0].kind.runbook().map(|entry| format!("  see {entry}"));
         Vec::from_iter(group.iter().map(|it| it.text.clone()).chain(reference))
     };
     findings
-        .chunk_by(|one, next| one.topic == next.topic)
+        .chunk_by(|one, next| one.kind.topic() == next.kind.topic())
         .flat_map(group)
         .collect()
 }
@@ -57,11 +57,11 @@ pub(super) fn problems(replicas: &[Replica], reported: &[(String, Finding)]) -> 
 fn error(replica: &Replica) -> Option<Finding> {
     let error = replica.error.as_ref()?;
     let (topic, verb) = match replica.role.as_str() {
-        "absent" if error.contains(Repair::PREFIX) => (Topic::Damaged, "does not respond"),
-        "absent" => (Topic::MasterDown, "does not respond"),
-        _ if replica.refuses() => (Topic::Incomplete, "denies access"),
-        _ if replica.disk_full => (Topic::DiskFull, "is not participating"),
-        _ => (Topic::MasterDown, "is not participating"),
+        "absent" if error.contains(Repair::PREFIX) => (FindingKind::Damaged, "does not respond"),
+        "absent" => (FindingKind::Down, "does not respond"),
+        _ if replica.refuses() => (FindingKind::Incomplete, "denies access"),
+        _ if replica.disk_full => (FindingKind::DiskFull, "is not participating"),
+        _ => (FindingKind::Down, "is not participating"),
     };
     let mut finding = Finding::problem(topic, format!("master {} {verb}: {error}", replica.address));
     finding.node_id = Some(replica.node_id).filter(|id| *id > 0);
@@ -74,9 +74,6 @@ pub(super) fn warnings(reported: &[(String, Finding)]) -> Vec<Finding> {
     for (name, warning) in reported.iter().filter(|(_, it)| !it.degrades) {
         let (names, merged) = by_text.entry(&warning.text).or_insert((Vec::new(), warning.clone()));
         names.push(name);
-        if merged.topic == Topic::Unknown {
-            merged.topic = warning.topic;
-        }
         merged.node_id = merged.node_id.filter(|_| names.len() == 1);
     }
     let line = |(names, it): (Vec<&str>, Finding)| reworded(&it, format!("warning: {}: {}", names.join(", "), it.text));

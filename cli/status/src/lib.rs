@@ -57,7 +57,7 @@ pub async fn look(masters: &MasterList, seams: &Seams) -> Report {
     let strangers = split::separate(&mut replicas);
     let fleet = match leader(&replicas) {
         Some(leader) if leader.awaits_restore => Err(Unseen::Failed("the leader serves nothing yet".to_owned())),
-        Some(leader) if leader.silent.is_none() || Quorum::of(Some(leader), &replicas).is_there() => {
+        Some(leader) if Quorum::of(Some(leader), &replicas).is_there() => {
             let pinned = (!strangers.is_empty()).then_some(leader.address.as_str());
             let fleet = Fleet::ask(&operator.clone().with_limit(LEADER_TIMEOUT), pinned).await;
             if let Err(Unseen::Failed(_)) = fleet {

@@ -1,6 +1,6 @@
 //! The replicas as input of the verdict that all surfaces share, and its findings as lines of `status`.
 
-use master_server::health::{Finding, Kind, Member};
+use master_server::health::{Finding, FindingKind, Member};
 
 use super::quorum::{is_down, membership};
 use super::replica::Replica;
@@ -47,5 +47,5 @@ pub(super) fn is_repeated(finding: &Finding, replicas: &[Replica]) -> bool {
         // One that gave no response has no node id.
         None => replicas.iter().any(|replica| replica.node_id == 0),
     };
-    has_error && matches!(finding.kind, Kind::Down | Kind::DiskFull)
+    has_error && matches!(finding.kind, FindingKind::Down | FindingKind::DiskFull)
 }

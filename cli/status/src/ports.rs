@@ -18,7 +18,6 @@ const TLS_ONLY: &[u8; 12] = b"HTTP/1.1 426";
 
 /// A port of a master.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Port {
     /// `--port`
     Http,
@@ -42,7 +41,6 @@ impl Port {
 
 /// What answers at an address.
 #[derive(Debug)]
-#[non_exhaustive]
 pub enum Found {
     /// A master.
     Port(Port),

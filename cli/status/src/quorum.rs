@@ -28,7 +28,7 @@ pub(super) fn mark_removed(leader: &Replica, replicas: &mut [Replica]) -> Vec<St
         .iter_mut()
         .filter(|replica| replica.node_id > 0 && !is_member(&replica.node_id))
     {
-        if leader.removed.as_ref().is_some_and(|it| !it.contains(&replica.node_id)) {
+        if !leader.removed.contains(&replica.node_id) {
             sentences.push(format!(
                 "master {} is running, but the leader does not know node {}. It may have writes that the leader lacks: keep its data",
                 replica.address, replica.node_id
@@ -53,12 +53,12 @@ pub(super) fn membership<'a>(leader: Option<&'a Replica>, replicas: &'a [Replica
 
 /// Whether a member is known, or has to be assumed, to take no part.
 pub(super) fn is_down(node_id: u64, leader: Option<&Replica>, replicas: &[Replica]) -> bool {
-    let silent = membership(leader, replicas).and_then(|newest| newest.silent.as_ref());
+    let silent = membership(leader, replicas).map(|newest| &newest.silent);
     match replicas.iter().find(|replica| replica.node_id == node_id) {
         _ if silent.is_some_and(|silent| silent.contains(&node_id)) => true,
         Some(replica) => replica.error.is_some(),
-        // Up if the leader hears of it, or does not say and nobody was asked in vain.
-        None => leader.is_none() || (silent.is_none() && replicas.iter().any(Replica::is_absent)),
+        // It is up if a leader hears from it.
+        None => leader.is_none(),
     }
 }
 

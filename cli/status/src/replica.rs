@@ -26,9 +26,8 @@ pub(super) struct RaftStatus {
     voters: BTreeMap<u64, String>,
     learners: BTreeMap<u64, String>,
     matched: BTreeMap<u64, Option<u64>>,
-    removed: Option<BTreeSet<u64>>,
-    /// Masters of release 0.1.0 do not say it.
-    silent: Option<BTreeSet<u64>>,
+    removed: BTreeSet<u64>,
+    silent: BTreeSet<u64>,
     disk_full: bool,
     awaits_restore: bool,
     fatal: Option<String>,
@@ -116,7 +115,7 @@ pub(super) struct Replica {
     pub(super) notices: Vec<String>,
     /// Its open ports and certificates that need attention, a sentence each.
     pub(super) warnings: Vec<String>,
-    /// Its sync time, round trips and certificates; `None` when it does not respond, and for releases up to 0.2.0.
+    /// Its sync time, round trips and certificates; `None` when it does not respond.
     pub(super) health: Option<health::Report>,
     /// From its `--domain`.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -143,12 +142,12 @@ pub(super) struct Replica {
     pub(super) learners: BTreeMap<u64, String>,
     #[serde(skip)]
     pub(super) matched: BTreeMap<u64, Option<u64>>,
-    /// Members that do not answer this replica, if it leads and says so.
+    /// Members that do not answer this replica, if it leads.
     #[serde(skip)]
-    pub(super) silent: Option<BTreeSet<u64>>,
-    /// Former members. Masters of release 0.1.0 do not say it.
+    pub(super) silent: BTreeSet<u64>,
+    /// Former members.
     #[serde(skip)]
-    pub(super) removed: Option<BTreeSet<u64>>,
+    pub(super) removed: BTreeSet<u64>,
     /// It belongs to another cluster than the one that the report is about.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub(super) other_cluster: bool,
@@ -199,7 +198,7 @@ impl Replica {
             versions: Some(status.versions),
             error: status.fatal.or(disk_full),
             began_with: status.began_with,
-            findings: status.reported.findings(status.node_id, status.health.as_ref()),
+            findings: status.reported.findings.clone(),
             notices: status.reported.notices,
             warnings: status.reported.warnings,
             health: status.health,
@@ -241,7 +240,7 @@ impl Replica {
 pub(super) fn not_asked(leader: &Replica, asked: &[Replica]) -> Vec<Replica> {
     let is_new = |node_id: &u64| asked.iter().all(|replica| replica.node_id != *node_id);
     let members = leader.voters.iter().filter(|(node_id, _)| is_new(node_id));
-    let is_silent = |node_id: &u64| leader.silent.as_ref().is_some_and(|silent| silent.contains(node_id));
+    let is_silent = |node_id: &u64| leader.silent.contains(node_id);
     // Which of them did not answer when it was asked is not known: it would show up twice.
     let unknown = asked.iter().filter(|replica| replica.node_id == 0).count();
     if unknown > 0 && unknown >= members.clone().count() {

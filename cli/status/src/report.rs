@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use client::{Operator, OperatorError};
-use master_server::health::{self, Finding, Member, Topic, assess};
+use master_server::health::{self, Finding, FindingKind, Member, assess};
 use pages::terminal::{shown, table};
 use pages::text::duration;
 use proto::v1::TaskState;
@@ -40,7 +40,7 @@ impl Fleet {
         };
         match counts {
             Ok(body) => serde_json::from_slice(&body).map_err(|error| Unseen::Failed(error.to_string())),
-            // Releases up to 0.5.0 lack the endpoint, and a firewall rule can disable it.
+            // A firewall rule can disable the endpoint.
             Err(OperatorError::Refused { .. }) => Fleet::count_state(operator).await,
             Err(error) => Err(error.into()),
         }
@@ -161,7 +161,11 @@ impl Report {
         }
         let reported = findings::reported(&replicas, others);
         let mut notes = findings::warnings(&reported);
-        notes.extend(removed.into_iter().map(|text| Finding::warning(Topic::Removed, text)));
+        notes.extend(
+            removed
+                .into_iter()
+                .map(|text| Finding::warning(FindingKind::Removed, text)),
+        );
         let quorum = Quorum::of(leader.as_ref(), &replicas);
         let members = members::of(leader.as_ref(), &replicas, others);
         // One that lost its majority goes on calling itself leader, but has nothing left to decide.
@@ -174,7 +178,7 @@ impl Report {
                 false => notes.push(findings::reworded(finding, format!("warning: {}", finding.text))),
             }
         }
-        let incomplete = |text| Finding::problem(Topic::Incomplete, text);
+        let incomplete = |text| Finding::problem(FindingKind::Incomplete, text);
         if let Err(error) = relayed {
             problems.push(incomplete(format!(
                 "the health of the other masters is not known: {error}"
@@ -190,21 +194,21 @@ impl Report {
                 needed,
             } = quorum;
             let text = format!("no leader: {present} of {voters} masters respond, {needed} are needed");
-            problems.insert(0, Finding::problem(Topic::NoLeader, text));
+            problems.insert(0, Finding::problem(FindingKind::NoLeader, text));
         }
         let fleet = match fleet {
             Ok(fleet) => Some(fleet),
             Err(Unseen::Refused(reason)) => {
                 let text = format!("agents and tasks are not shown: {reason}");
-                notes.push(Finding::warning(Topic::Incomplete, text));
+                notes.push(Finding::warning(FindingKind::Incomplete, text));
                 None
             }
             Err(Unseen::Failed(reason)) => {
                 let is_explained = leader.is_none() && !is_hidden;
                 let topic = if is_explained {
-                    Topic::NoLeader
+                    FindingKind::NoLeader
                 } else {
-                    Topic::Incomplete
+                    FindingKind::Incomplete
                 };
                 problems.push(Finding::problem(
                     topic,

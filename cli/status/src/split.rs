@@ -1,6 +1,6 @@
 //! Whether the masters that respond are one cluster, with one history and one leader. They may not know of each other.
 
-use master_server::health::{Finding, Topic};
+use master_server::health::{Finding, FindingKind};
 use pages::terminal::time;
 use replicated_log::History;
 
@@ -11,16 +11,16 @@ pub(super) fn problems(replicas: &[Replica]) -> Vec<Finding> {
     let first = |(index, replica)| replicas[..index].iter().find_map(|other| conflict(other, replica));
     let problems = replicas.iter().enumerate().filter_map(first);
     problems
-        .filter(|_| !planted::OperationBug::SplitUnreported.is_injected())
+        .filter(|_| !planted::Bug::StatusIgnoresSplit.is_injected())
         .collect()
 }
 
 fn conflict(one: &Replica, other: &Replica) -> Option<Finding> {
     let found = [
-        (Topic::TwoClusters, clusters(one, other)),
-        (Topic::Disputed, histories(one, other)),
-        (Topic::Links, leaders(one, other)),
-        (Topic::Disputed, states(one, other)),
+        (FindingKind::TwoClusters, clusters(one, other)),
+        (FindingKind::StateDisputed, histories(one, other)),
+        (FindingKind::NoLeaderContact, leaders(one, other)),
+        (FindingKind::StateDisputed, states(one, other)),
     ];
     let (topic, text) = found.into_iter().find_map(|(topic, text)| Some((topic, text?)))?;
     Some(Finding::problem(
@@ -111,7 +111,7 @@ mod tests {
     fn no_master_is_dismissed_that_the_leader_has_not_removed() {
         for cluster_id in ["a", "b"] {
             let mut leader = master(1, "leader", "a", 7);
-            leader.removed = Some([2].into());
+            leader.removed = [2].into();
             let replicas = vec![leader, master(3, "follower", cluster_id, 7)];
             let report = Report::new(replicas, Ok(Fleet::default()), None, Ok(Vec::new()));
             let findings = report.findings().join("\n");

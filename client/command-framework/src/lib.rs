@@ -62,7 +62,6 @@ impl TaskRecord {
 
 /// What happened, for the caller to tell.
 #[derive(Debug)]
-#[non_exhaustive]
 #[expect(missing_docs, reason = "the variants describe their fields")]
 pub enum Happening {
     /// Subscribed at a master.

@@ -13,7 +13,6 @@ use proto::v1::{
 
 /// A command to run once.
 #[derive(Clone, Debug, Default)]
-#[non_exhaustive]
 pub struct TaskSpec {
     /// Unique within the framework.
     pub id: String,

@@ -8,7 +8,7 @@ use proto::v1::{OfferId, container_info};
 use super::*;
 
 fn framework() -> Framework {
-    let master = format!("127.0.0.1:{}", test_ports::free_port());
+    let master = format!("127.0.0.1:{}", local_cluster::ports::free_port());
     Framework::start(master.parse().unwrap(), "test", "*", false).unwrap()
 }
 

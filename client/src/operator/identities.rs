@@ -1,6 +1,5 @@
 //! The calls of `/enrollment`.
 
-use enrollment::compat::reveal_viewers;
 use enrollment::{Call, Denial};
 use serde::de::DeserializeOwned;
 
@@ -28,7 +27,7 @@ impl Operator {
                     peer,
                     reason: error.to_string(),
                 }),
-            // Also from Apache Mesos and earlier releases.
+            // Also from Apache Mesos.
             Err(OperatorError::Refused { status: 404, .. }) => Ok(Err(Denial::NoAuthority)),
             Err(OperatorError::Refused { ref text, .. }) if let Ok(denial) = serde_json::from_str(text) => {
                 Ok(Err(denial))
@@ -36,4 +35,17 @@ impl Operator {
             Err(error) => Err(error),
         }
     }
+}
+
+/// A leader of release 0.7.0 lists each viewer as a monitor with a further field.
+fn reveal_viewers(mut listing: serde_json::Value) -> serde_json::Value {
+    for record in listing
+        .as_array_mut()
+        .into_iter()
+        .flatten()
+        .filter(|it| it["is_viewer"] == true)
+    {
+        record["role"] = "viewer".into();
+    }
+    listing
 }

@@ -281,7 +281,7 @@ async fn calls_carry_stream_and_framework_id_and_their_outcome_says_what_is_know
         scheduler.revive(Vec::new()).await,
         CallOutcome::Unknown { .. }
     ));
-    leader.set_leads(Leads::Other(format!("127.0.0.1:{}", test_ports::free_port())));
+    leader.set_leads(Leads::Other(format!("127.0.0.1:{}", local_cluster::ports::free_port())));
     assert!(matches!(
         scheduler.decline(Vec::new(), None).await,
         CallOutcome::NotSent { .. }

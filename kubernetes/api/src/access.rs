@@ -10,7 +10,6 @@ pub const AUTHORIZE_PATH: &str = "/kubernetes/authorize";
 /// An operation on a cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-#[non_exhaustive]
 #[expect(missing_docs, reason = "the names of the commands")]
 pub enum Verb {
     Create,
@@ -49,7 +48,6 @@ impl Verb {
 
 /// A caller's request, without its secrets.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Access {
     /// The operation.
     pub verb: Verb,
@@ -85,7 +83,6 @@ impl Access {
 
 /// The masters' permission.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Grant {
     /// `None` if the masters do not authenticate.
     pub principal: Option<String>,

@@ -1,4 +1,4 @@
-//! The part of a cluster's status that 0.3.0 did not have. Readers of that release ignore it.
+//! What a cluster's status says about its operations, databases and backups.
 
 use std::collections::BTreeMap;
 
@@ -6,42 +6,24 @@ use serde::{Deserialize, Serialize};
 
 use crate::Status;
 
-/// A cluster's status as the managers store it.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-#[non_exhaustive]
-pub struct FullStatus {
-    /// Its fields are at the top level of the JSON.
-    #[serde(flatten)]
-    pub status: Status,
-    /// Empty if a manager of 0.3.0 wrote the status.
-    #[serde(default)]
-    pub details: Details,
-}
-
-impl FullStatus {
-    /// Joins the two parts.
-    pub fn new(status: Status, details: Details) -> FullStatus {
-        FullStatus { status, details }
-    }
-
-    /// `None` while the Nodes cannot be listed, for which managers before 0.6.0 report zeros.
+impl Status {
+    /// `None` while the Nodes cannot be listed.
     pub fn node_counts(&self) -> Option<crate::NodeCounts> {
-        Some(self.status.nodes).filter(|it| it.wanted > 0 && !self.details.are_nodes_unknown)
+        Some(self.nodes).filter(|it| it.wanted > 0 && !self.details.are_nodes_unknown)
     }
 
     /// The phase, as it is shown to people.
     pub fn phase(&self) -> String {
         let activity = self.details.activity.clone();
-        activity.unwrap_or_else(|| self.status.phase.to_string())
+        activity.unwrap_or_else(|| self.phase.to_string())
     }
 }
 
 /// More about a cluster.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct Details {
-    /// `updating`, `rotating` or `verifying`. These are not phases, because 0.3.0 could not read them.
+    /// `updating`, `rotating` or `verifying`. It is shown in place of the phase.
     pub activity: Option<String>,
     /// The current step of an operation, such as `joining the nodes: 2 of 3`.
     pub progress: Option<String>,
@@ -66,7 +48,6 @@ pub struct Details {
 /// The database of one member's etcd.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct Database {
     /// The member's agent.
     pub agent_id: String,
@@ -101,7 +82,6 @@ impl Details {
 /// The scheduled backups of a cluster. Times are in seconds since the Unix epoch.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct Backups {
     /// The time between two backups.
     pub interval_seconds: u64,

@@ -13,7 +13,7 @@ mod status;
 mod version;
 
 pub use access::{AUTHORIZE_PATH, Access, Grant, Verb};
-pub use details::{Backups, Database, Details, FullStatus};
+pub use details::{Backups, Database, Details};
 pub use nodes::{NodeRelease, NodesConfig, ProgramExit};
 pub use overview::{OVERVIEW_PATH, Overview};
 pub use requests::{Changes, RotatedKeys, User};
@@ -27,7 +27,7 @@ pub const ROOT: &str = "/mesoraft-kubernetes";
 pub const LEADER: &str = "/mesoraft-kubernetes/leader";
 /// Has an ephemeral child for each running [`Manager`].
 pub const MANAGERS: &str = "/mesoraft-kubernetes/managers";
-/// Has a child with the [`FullStatus`] of each cluster, which is stale while there is no [`LEADER`].
+/// Has a child with the [`Status`] of each cluster, which is stale while there is no [`LEADER`].
 pub const STATUSES: &str = "/mesoraft-kubernetes/status";
 
 /// Whether the text is valid as the value of a label, and as a key without a prefix.

@@ -53,7 +53,6 @@ impl NodeRelease {
 
 /// The exit of a node's kubelet or kube-proxy, until the program stays up again.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct ProgramExit {
     /// `kubelet` or `kube-proxy`.
     pub program: String,

@@ -5,14 +5,13 @@ use std::fmt::{self, Display, Formatter};
 
 use serde::{Deserialize, Serialize};
 
-use crate::{Details, FullStatus, Manager, MemberStatus, Status, Wait};
+use crate::{Details, Manager, MemberStatus, Status, Wait};
 
 /// The masters' page with the [`Overview`].
 pub const OVERVIEW_PATH: &str = "/ui/kubernetes";
 
 /// All managers, and the clusters that the caller may see.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Overview {
     /// Whether the masters run with `--zk_store`, which managers need.
     pub has_store: bool,
@@ -22,21 +21,24 @@ pub struct Overview {
     pub managers: Vec<Manager>,
     /// Ordered by name.
     pub clusters: Vec<Status>,
-    /// By the cluster's name.
+    /// Those of `clusters` again, by name. Release 0.7.0 writes and reads only these.
     #[serde(default)]
     pub details: BTreeMap<String, Details>,
 }
 
 impl Overview {
+    /// Reads the masters' page. Errors: it is not an overview.
+    pub fn parse(json: &[u8]) -> serde_json::Result<Overview> {
+        let mut overview: Overview = serde_json::from_slice(json)?;
+        for cluster in &mut overview.clusters {
+            cluster.details = overview.details.get(&cluster.name).cloned().unwrap_or_default();
+        }
+        Ok(overview)
+    }
+
     /// The cluster with this name.
     pub fn cluster(&self, name: &str) -> Option<&Status> {
         self.clusters.iter().find(|cluster| cluster.name == name)
-    }
-
-    /// One of the clusters, with its details.
-    pub fn full(&self, status: &Status) -> FullStatus {
-        let details = self.details.get(&status.name).cloned();
-        FullStatus::new(status.clone(), details.unwrap_or_default())
     }
 }
 

@@ -9,7 +9,6 @@ use crate::{Network, Spec};
 /// The fields of a [`Spec`] that an update sets.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
-#[non_exhaustive]
 #[expect(missing_docs, reason = "those of Spec")]
 pub struct Changes {
     pub roles: Option<Vec<String>>,
@@ -105,7 +104,6 @@ impl Changes {
 /// The keys that a rotation replaces.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
-#[non_exhaustive]
 pub struct RotatedKeys {
     /// The certificate authorities of Kubernetes, etcd and the front proxy.
     pub authorities: bool,
@@ -118,7 +116,6 @@ pub struct RotatedKeys {
 /// The holder of a kubeconfig who is not an administrator.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-#[non_exhaustive]
 pub struct User {
     /// The name that RBAC bindings refer to.
     pub name: String,

@@ -10,7 +10,6 @@ use serde::{Deserialize, Serialize};
 /// The settings of a cluster.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct Spec {
     /// A DNS label.
     pub name: String,

@@ -19,7 +19,6 @@ pub struct Manager {
 /// The summary of a cluster's state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-#[non_exhaustive]
 pub enum Phase {
     /// Until the control plane and the nodes have first been ready.
     Creating,
@@ -66,12 +65,15 @@ pub struct Status {
     pub wanted_members: usize,
     /// Includes members that join or leave.
     pub members: Vec<MemberStatus>,
-    /// See [`FullStatus::node_counts`](crate::FullStatus::node_counts).
+    /// See [`Status::node_counts`].
     pub nodes: NodeCounts,
     /// When the current certificates expire, in seconds since the Unix epoch.
     pub certificates_expire: u64,
     /// The unfinished steps.
     pub waits: Vec<Wait>,
+    /// Empty in the records of release 0.3.0.
+    #[serde(default)]
+    pub details: crate::Details,
 }
 
 /// One control plane machine.

@@ -5,14 +5,14 @@
 //! its number. An agent can thus decrypt the snapshot without `--secrets_key`.
 //!
 //! The salt begins with a random value. On an installed cluster, a space and a second copy of the record follow, in Base64,
-//! encrypted with a key that the masters derive from theirs. Releases up to 0.6.0 take all of that for the salt.
+//! encrypted with a key that the masters derive from theirs.
 
 use std::io::{self, Read, Write};
 
 use anyhow::{Context, Result, ensure};
 use base64::prelude::{BASE64_STANDARD, Engine};
 use client::Operator;
-use enrollment::{Call, Denial};
+use enrollment::Call;
 
 use crate::Config;
 use crate::record::Record;
@@ -36,11 +36,8 @@ impl BackupKeys {
         let mut of_masters = Vec::new();
         if config.masters.has_issued_credential() {
             let response = masters.enrollment(&Call::BackupKeys).await;
-            match response.context("cannot get the backup keys from the masters")? {
-                // Release 0.6.0 does not know the call.
-                Err(Denial::Invalid(_)) => tracing::warn!("until the masters are upgraded, backups need manager.key"),
-                keys => of_masters = keys.context("the masters have denied the backup keys")?,
-            }
+            let keys = response.context("cannot get the backup keys from the masters")?;
+            of_masters = keys.context("the masters have denied the backup keys")?;
         }
         Ok(BackupKeys {
             own: own.clone(),

@@ -8,7 +8,7 @@ use anyhow::{Context, Result};
 use client::Operator;
 use kubernetes_api::Phase;
 use proto::v1::master::response::get_frameworks::Framework;
-use recurring::Recurring;
+use seams::Recurring;
 use serde_json::Value;
 use tokio::time::{Instant, sleep};
 

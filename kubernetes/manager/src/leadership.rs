@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, PoisonError};
 
 use anyhow::Result;
-use kubernetes_api::{Details, FullStatus, Phase, Wait};
+use kubernetes_api::{Phase, Status, Wait};
 use tokio::sync::{Mutex, OwnedMutexGuard};
 
 use crate::Error;
@@ -12,7 +12,7 @@ use crate::plan::observed::Observed;
 use crate::record::Record;
 use crate::store::Store;
 
-type Clusters = BTreeMap<String, (Record, FullStatus)>;
+type Clusters = BTreeMap<String, (Record, Status)>;
 
 pub(crate) struct Leadership {
     pub(crate) store: Arc<Store>,
@@ -67,18 +67,13 @@ impl Leadership {
             .collect()
     }
 
-    pub(crate) async fn statuses(&self) -> Vec<FullStatus> {
+    pub(crate) async fn statuses(&self) -> Vec<Status> {
         let clusters = self.clusters.lock().await;
         clusters.values().map(|(_, status)| status.clone()).collect()
     }
 
     /// Runs in its own task: if a caller gave up halfway, the copy would differ from the store.
-    async fn save(
-        &self,
-        mut clusters: OwnedMutexGuard<Clusters>,
-        mut record: Record,
-        status: FullStatus,
-    ) -> Result<()> {
+    async fn save(&self, mut clusters: OwnedMutexGuard<Clusters>, mut record: Record, status: Status) -> Result<()> {
         record.masters_restored_at = self.masters_restored_at;
         if let Some((stored, _)) = clusters.get(&record.spec.name) {
             record = record.succeeding(stored);
@@ -101,7 +96,7 @@ impl Leadership {
     }
 
     /// Returns false, and changes nothing, if a command has changed the record since it was read as `old`.
-    pub(crate) async fn replace(&self, old: &Record, new: &Record, status: Option<FullStatus>) -> Result<bool> {
+    pub(crate) async fn replace(&self, old: &Record, new: &Record, status: Option<Status>) -> Result<bool> {
         let clusters = Arc::clone(&self.clusters).lock_owned().await;
         let Some((_, previous)) = clusters.get(&old.spec.name).filter(|(stored, _)| stored == old) else {
             return Ok(false);
@@ -116,10 +111,10 @@ impl Leadership {
         let Some((record, mut status)) = clusters.get(&record.spec.name).cloned() else {
             return Ok(());
         };
-        if !status.status.waits.contains(&wait) {
+        if !status.waits.contains(&wait) {
             tracing::warn!("waiting for {}: {}", wait.subject, wait.reason);
         }
-        status.status.waits = vec![wait];
+        status.waits = vec![wait];
         self.save(clusters, record, status).await
     }
 
@@ -132,10 +127,10 @@ impl Leadership {
         let clusters = Arc::clone(&self.clusters).lock_owned().await;
         let records: Vec<Record> = clusters.values().map(|(record, _)| record.clone()).collect();
         let Some(record) = decide(&records)? else { return Ok(()) };
-        let mut full = FullStatus::new(record.status(phase), Details::default());
-        if let Some((_, FullStatus { status, details, .. })) = clusters.get(&record.spec.name) {
-            (full.status.members, full.status.nodes) = (status.members.clone(), status.nodes);
-            full.details = details.clone();
+        let mut full = record.status(phase);
+        if let Some((_, status)) = clusters.get(&record.spec.name) {
+            (full.members, full.nodes) = (status.members.clone(), status.nodes);
+            full.details = status.details.clone();
         }
         (full.details.activity, full.details.progress) = (record.activity(), None);
         full.details.rollback.clone_from(&record.state.rollback);

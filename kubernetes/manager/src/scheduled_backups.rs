@@ -30,7 +30,6 @@ const PARTIAL: &str = "partial";
 
 /// The schedule of a [`Service`]'s backups.
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub struct BackupSchedule {
     /// Gets a subdirectory for each cluster.
     pub directory: PathBuf,

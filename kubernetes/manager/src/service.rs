@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use client::{Encoding, Operator};
-use recurring::Recurring;
+use seams::Recurring;
 use seams::{Peek, PeekAndUpdate, stalls};
 use tokio::net::TcpListener;
 use tokio::sync::watch;

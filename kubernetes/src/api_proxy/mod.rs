@@ -11,7 +11,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use recurring::Recurring;
+use seams::Recurring;
 use seams::{BoxStream, Network, Peek, PeekAndUpdate, TokioNetwork};
 use tokio::io::{AsyncWriteExt, copy, split};
 use tokio::net::{TcpListener, TcpStream};

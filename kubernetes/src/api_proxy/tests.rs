@@ -1,29 +1,17 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU16, Ordering};
 
+use openssl::ssl::SslAcceptor;
 use tokio::io::AsyncReadExt;
-use tokio_rustls::TlsAcceptor;
-use tokio_rustls::rustls::ServerConfig;
-use tokio_rustls::rustls::crypto::ring;
 
 use super::*;
 
 const TLS_HANDSHAKE: u8 = 22;
 
 /// Responds to TLS with an HTTP status, and to each other byte with its own name.
-#[expect(deprecated, reason = "the provider that `server_tls` uses")]
 async fn server(name: u8) -> (SocketAddr, Arc<AtomicU16>) {
-    let own = rcgen::generate_simple_self_signed(["api".to_owned()]).unwrap();
-    let key = own.signing_key.serialize_der().try_into().unwrap();
-    let config = ServerConfig::builder_with_provider(ring::default_provider().into())
-        .with_safe_default_protocol_versions()
-        .unwrap()
-        .with_no_client_auth()
-        .with_single_cert(vec![own.cert.der().clone()], key);
-    let (tls, status) = (
-        TlsAcceptor::from(Arc::new(config.unwrap())),
-        Arc::new(AtomicU16::new(200)),
-    );
+    let (tls, _) = crate::server_tls::settings(([127, 0, 0, 1], 0).into(), &Default::default()).unwrap();
+    let status = Arc::new(AtomicU16::new(200));
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let handle = (listener.local_addr().unwrap(), Arc::clone(&status));
     tokio::spawn(async move {
@@ -34,13 +22,13 @@ async fn server(name: u8) -> (SocketAddr, Arc<AtomicU16>) {
     handle
 }
 
-async fn respond(mut stream: TcpStream, name: u8, tls: TlsAcceptor, status: Arc<AtomicU16>) -> io::Result<()> {
+async fn respond(mut stream: TcpStream, name: u8, tls: SslAcceptor, status: Arc<AtomicU16>) -> io::Result<()> {
     let mut buffer = [0; 1024];
     while stream.peek(&mut buffer).await? > 0 && buffer[0] != TLS_HANDSHAKE {
         stream.read_u8().await?;
         stream.write_u8(name).await?;
     }
-    let mut stream = tls.accept(stream).await?;
+    let mut stream = crate::server_tls::handshake(&tls, stream).await?;
     while stream.read(&mut buffer).await? > 0 {
         let response = format!(
             "HTTP/1.1 {} X\r\nContent-Length: 0\r\n\r\n",

@@ -12,8 +12,8 @@ use k8s_openapi::api::coordination::v1::{Lease, LeaseSpec};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::MicroTime;
 use k8s_openapi::jiff::Timestamp;
 use kube::api::{Api, PostParams};
-use recurring::Recurring;
 use seams::Peek;
+use seams::Recurring;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until};
 

@@ -17,6 +17,7 @@
 
 mod acls;
 mod action;
+pub mod audit;
 mod objects;
 mod parse;
 mod principals;

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 
 use secrecy::{ExposeSecret, SecretString};
 use serde::Deserialize;
-use user_file::Kind;
+use user_text::Kind;
 
 use crate::credential::Credential;
 
@@ -84,9 +84,9 @@ fn secret<'de, D: serde::Deserializer<'de>>(deserializer: D) -> Result<SecretStr
 pub(crate) fn read_all(path: &Path) -> Result<Vec<Credential>, CredentialsError> {
     let path = without_scheme(path);
     let text = read(path)?;
-    for line in former_credentials(text.expose_secret()) {
+    for line in commented_credentials(text.expose_secret()) {
         tracing::warn!(
-            "{}:{line}: this line is a comment; earlier releases read it as a principal and its secret",
+            "{}:{line}: this line is a comment; a principal that begins with # needs a file in JSON",
             path.display()
         );
     }
@@ -116,7 +116,7 @@ fn read(path: &Path) -> Result<SecretString, CredentialsError> {
         path: path.to_owned(),
         source,
     };
-    let text = user_file::read(path, Kind::Credentials).map_err(unreadable)?;
+    let text = user_text::read(path, Kind::Credentials).map_err(unreadable)?;
     let mode = path.metadata().map_err(unreadable)?.permissions().mode();
     if mode & OTHERS != 0 {
         tracing::warn!(
@@ -140,7 +140,7 @@ fn is_comment(line: &str) -> bool {
 }
 
 /// The numbers of the comment lines that have the form of a credential.
-fn former_credentials(text: &str) -> impl Iterator<Item = usize> {
+fn commented_credentials(text: &str) -> impl Iterator<Item = usize> {
     let numbered = (1..).zip(text.lines());
     numbered
         .filter(|(_, line)| is_comment(line) && line.split_ascii_whitespace().count() == 2)
@@ -247,7 +247,7 @@ mod tests {
     fn comment_lines_are_no_credentials_and_those_that_were_are_found() {
         let text = "#first pw\n# who may log in\nops #p#w\n\t#former pw2\r\n# operators\n#\n";
         assert_eq!(parts(text), [("ops".to_owned(), "#p#w".to_owned())]);
-        assert_eq!(former_credentials(text).collect::<Vec<_>>(), [1, 4, 5]);
+        assert_eq!(commented_credentials(text).collect::<Vec<_>>(), [1, 4, 5]);
         let json = r##"# the list
             {"credentials": [
               # {"principal": "former", "secret": "pw2"},

@@ -16,7 +16,6 @@ const MOVES_MAX: u32 = 1000;
 
 /// The identities of one machine or client, as they are to be.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Arrival {
     /// The identities.
     pub identities: Vec<Identity>,
@@ -34,7 +33,6 @@ pub struct Arrival {
 
 /// An identity that gives way to another.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Replacement {
     /// Its id.
     pub id: String,

@@ -15,7 +15,6 @@ const IDENTITIES_PER_PRINCIPAL_MAX: usize = 100;
 
 /// Append-only. Each is idempotent.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub enum Change {
     /// Stores the first authority, or a later version of it.
     SetAuthority(Arc<Authority>),

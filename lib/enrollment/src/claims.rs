@@ -11,7 +11,6 @@ use crate::{Denial, Directory, Identity, Role, Secrets};
 /// What a holder has for one role. Every part may be missing.
 #[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct Claim {
     /// The role that it asks for.
     pub role: Role,
@@ -38,7 +37,6 @@ impl Claim {
 
 /// Shows that a work directory was that of an identity. With a token it passes the agent's id on; alone it opens nothing.
 #[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Voucher {
     pub(crate) id: String,
     pub(crate) proof: String,
@@ -46,7 +44,6 @@ pub struct Voucher {
 
 /// What a join would meet.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Inspection {
     /// Why the token cannot be used.
     pub token: Option<Denial>,
@@ -56,7 +53,6 @@ pub struct Inspection {
 
 /// What the cluster knows about one [`Claim`].
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Standing {
     /// Of its identity.
     pub state: State,
@@ -71,7 +67,6 @@ pub struct Standing {
 /// Of the identity of a [`Claim`].
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-#[non_exhaustive]
 pub enum State {
     /// It has none that the cluster knows.
     #[default]

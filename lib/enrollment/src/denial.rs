@@ -5,7 +5,6 @@ use serde::{Deserialize, Serialize};
 /// The body of a rejection.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 #[serde(rename_all = "snake_case")]
-#[non_exhaustive]
 #[expect(missing_docs, reason = "the messages describe them")]
 pub enum Denial {
     #[error("this cluster does not issue identities; enable that with `mesoraft identities adopt`")]

@@ -20,7 +20,6 @@ pub const ZNODE: &str = "znode:";
 /// The request of `mesoraft identities update`. What is `None` stays as it is.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct FrameworkUpdate {
     /// Of the identities to change.
     pub principal: String,

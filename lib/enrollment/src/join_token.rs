@@ -12,7 +12,6 @@ const CHECKSUM_BYTES: usize = 4;
 
 /// Everything that a new machine has to know.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct JoinToken {
     /// What to install. The masters go by their own record.
     pub role: Role,
@@ -49,7 +48,7 @@ impl JoinToken {
 
     /// Contains the secret.
     pub fn to_text(&self) -> String {
-        let mut bytes = postcard::to_stdvec(self).expect("postcard encodes texts and lists of known length");
+        let mut bytes = postcard::to_vec(self).expect("postcard encodes texts and lists of known length");
         let checksum = Sha256::digest(&bytes);
         bytes.extend(&checksum[..CHECKSUM_BYTES]);
         format!("{PREFIX}{}-{}", self.role.name(), BASE64.encode(bytes))

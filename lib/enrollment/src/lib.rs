@@ -6,7 +6,6 @@
 mod arrival;
 mod change;
 mod claims;
-pub mod compat;
 mod denial;
 mod directory;
 mod frameworks;

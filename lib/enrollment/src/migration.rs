@@ -7,7 +7,6 @@ use serde::{Deserialize, Serialize};
 /// What the masters do not enforce until the migration is finished. They also serve peers without TLS, or with certificates of
 /// another authority. The log stores it, so its fields cannot change.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Migration {
     /// The `--authenticate_…` flags that the former masters lacked, without the dashes.
     pub waived_flags: BTreeSet<String>,
@@ -19,7 +18,6 @@ pub struct Migration {
 
 /// What a migration waits for.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct MigrationProgress {
     /// Whether all protections are enforced.
     pub is_finished: bool,

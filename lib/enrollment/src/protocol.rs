@@ -179,7 +179,7 @@ pub struct Trust {
     /// The leader's clock.
     pub now: u64,
     /// Tells the cluster from its restores, which have the same authority: its id, then those of the clusters that it has replaced.
-    /// Empty from release 0.6.0.
+    /// Empty in a file that release 0.6.0 has saved.
     #[serde(default)]
     pub lineage: Vec<String>,
 }
@@ -198,7 +198,7 @@ pub struct Join {
     pub node_id: Option<u64>,
     /// Certificate signing requests.
     pub requests: Vec<(Role, Pems)>,
-    /// One for each request. Release 0.6.0 sends none, and ignores them.
+    /// One for each request.
     #[serde(default)]
     pub claims: Vec<Claim>,
 }

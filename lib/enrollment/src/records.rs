@@ -15,7 +15,6 @@ const BRIDGES_MAX: usize = 3;
 
 /// One record of a snapshot.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 #[expect(missing_docs, reason = "named after their contents")]
 pub enum Record {
     Authority(Arc<Authority>),
@@ -35,7 +34,6 @@ pub enum Record {
 /// Decides the certificates and the permissions of an identity.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-#[non_exhaustive]
 pub enum Role {
     /// Registers at its own address.
     #[default]
@@ -98,7 +96,6 @@ impl Role {
 /// Why an identity has ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-#[non_exhaustive]
 pub enum Cause {
     /// By a command. Earlier tokens do not work at its address.
     Revoked,
@@ -110,7 +107,6 @@ pub enum Cause {
 
 /// One holder of a secret. The identities of a principal have the same role.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Identity {
     /// In hexadecimal: a hash of its holder's [seed](crate::Claim::seed), or before cluster version 17 of its first TLS key.
     /// Random if it has neither.
@@ -159,7 +155,6 @@ impl Identity {
 
 /// What ties an identity to its machine. Since cluster version 17; see [`Directory::placement`](crate::Directory::placement).
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Placement {
     /// The identity's.
     pub id: String,
@@ -193,7 +188,6 @@ impl Placement {
 
 /// A join token, without its secret.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Token {
     /// See [`Token::digest_of`].
     pub digest: String,
@@ -240,7 +234,6 @@ impl Token {
 
 /// The certificate authorities of both ports.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Authority {
     /// Random. It outlives rotations and restores.
     pub cluster_uid: String,

@@ -11,7 +11,6 @@ const GRANT_LIFETIME: u64 = 60 * SECOND;
 
 /// Stored only in encrypted form.
 #[derive(Clone, Default, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Secrets {
     /// Of the newest roots.
     pub keys: Pems,

@@ -62,11 +62,6 @@ impl<T> Routes<T> {
         })
     }
 
-    /// Whether `id` (decoded) is an actor of this table.
-    pub fn has_actor(&self, id: &str) -> bool {
-        self.actors.contains(id)
-    }
-
     /// The handler of the longest route that is a prefix of `path`, and what follows it: empty, or beginning with a
     /// slash (`/state/` has the rest `/`).
     pub fn lookup<'p>(&self, path: &'p str) -> Option<(&T, &'p str)> {

@@ -15,7 +15,6 @@ use crate::network::Namespace;
 
 /// How a process is started, and restarted.
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub struct Launch {
     /// For messages.
     pub name: String,

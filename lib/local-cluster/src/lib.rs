@@ -7,5 +7,6 @@
 pub mod arguments;
 mod launch;
 pub mod network;
+pub mod ports;
 
 pub use launch::{Launch, command, run};

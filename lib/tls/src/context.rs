@@ -10,7 +10,7 @@ use openssl::ssl::{
 use openssl::x509::store::{X509Lookup, X509Store, X509StoreBuilder, X509StoreRef};
 use openssl::x509::verify::X509VerifyFlags;
 use openssl::x509::{X509, X509VerifyResult};
-use user_file::Kind;
+use user_text::Kind;
 
 use crate::{Error, Identity, Purpose, Settings, inspection};
 
@@ -216,7 +216,7 @@ pub(crate) fn read_certificates(file: &Path) -> Result<Vec<X509>, Error> {
 }
 
 pub(crate) fn read(file: &Path, kind: Kind) -> Result<Vec<u8>, Error> {
-    user_file::read(file, kind)
+    user_text::read(file, kind)
         .map(String::into_bytes)
         .map_err(|error| Error::file(file, error))
 }

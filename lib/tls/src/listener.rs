@@ -15,7 +15,7 @@ use std::time::Duration;
 use futures_util::future::BoxFuture;
 use nix::sys::resource::{Resource, getrlimit};
 use openssl::ssl::SslVerifyMode;
-use recurring::RecurringBy;
+use seams::RecurringBy;
 use seams::{BoxStream, Listener, Stream, Subject};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::runtime::Handle;

@@ -11,7 +11,7 @@ use std::time::Duration;
 use futures_util::future::{BoxFuture, join_all};
 use openssl::x509::X509;
 use openssl::x509::verify::X509CheckFlags;
-use recurring::RecurringBy;
+use seams::RecurringBy;
 use seams::{BoxStream, Listener, Network, SpareGuard, TlsStatistics, Weakness};
 use tokio::time::{sleep, timeout};
 use tokio_openssl::SslStream;

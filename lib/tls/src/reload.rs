@@ -10,7 +10,7 @@ use openssl::ssl::{Ssl, SslRef, SslVerifyMode};
 use seams::{Clock, SystemClock};
 use tokio::sync::watch;
 use tracing::{info, warn};
-use user_file::Kind;
+use user_text::Kind;
 
 use crate::context::{self, Context};
 use crate::inspection::Inspection;

@@ -7,11 +7,10 @@ pub const DEFERRED: &str = "mesoraft.ReregistrationDeferred";
 /// The end of the `ShutdownMessage` to a copy, which begins with `Agent ID `. Earlier masters send the same text.
 pub const REFUSAL: &str = "two machines cannot share an agent's work directory, remove 'meta' from the copy";
 
-/// What our agent appends to a `ReregisterSlaveMessage`. Masters up to 0.5.0 and Apache's skip it.
+/// What our agent appends to a `ReregisterSlaveMessage`. Apache's masters skip it.
 #[derive(Clone, PartialEq, prost::Message)]
-#[non_exhaustive]
 pub struct Fields {
-    /// Absent in the reports of Apache's agents, and of ours up to 0.5.0.
+    /// Absent in the reports of Apache's agents.
     #[prost(bool, optional, tag = "1003")]
     pub is_same_machine: Option<bool>,
     /// The resource versions of the last agent process that registered from this work directory, and of all later ones.

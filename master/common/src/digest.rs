@@ -11,7 +11,7 @@ const FIELD: u32 = 1002;
 pub struct TaskDigest(u128);
 
 impl TaskDigest {
-    /// The name of a `ReregisterSlaveMessage` with a digest. Under its usual name, an older master would take the omitted tasks
+    /// The name of a `ReregisterSlaveMessage` with a digest. Under its usual name, Apache's master would take the omitted tasks
     /// for lost.
     pub const MESSAGE: &str = "mesoraft.ReregisterWithDigest";
     /// The name of the empty response that requests the full report.

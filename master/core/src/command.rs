@@ -20,8 +20,6 @@ use crate::registry::{AcceptStep, Claim, ClusterSettings, Quota, Recovery, Relay
 use crate::timestamp::Timestamp;
 use crate::version::ClusterVersion;
 
-pub use crate::compat::commands::*;
-
 pub use operator::{
     DeactivateAgent, DrainAgent, ReactivateAgent, StartMaintenance, StopMaintenance, UpdateMaintenanceSchedule,
 };
@@ -372,38 +370,59 @@ pub struct RecordRecovery {
     pub recovery: Recovery,
 }
 
-/// Defines payloads whose fields only this crate reads.
-macro_rules! payloads {
-    ($($(#[$doc:meta])* $name:ident { $($(#[$serde:meta])? $field:ident: $type:ty),* })*) => {$(
-        $(#[$doc])*
-        #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-        pub struct $name { $($(#[$serde])? pub(crate) $field: $type),* }
-
-        impl $name {
-            /// The payload with these fields.
-            pub fn new($($field: $type),*) -> Self { Self { $($field),* } }
-        }
-    )*};
+/// Replaces the settings, and shortens the histories that exceed their new limits.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct UpdateSettings {
+    /// The new ones.
+    pub settings: ClusterSettings,
 }
 
-payloads! {
-    /// Replaces the settings, and shortens the histories that exceed their new limits.
-    UpdateSettings { settings: ClusterSettings }
-    /// Forgets the agents that became unreachable or gone before this time.
-    PruneAgents { before: Timestamp }
-    /// An agent's complete list of resource providers.
-    UpdateProviders { agent_id: AgentId, providers: Encoded<ResourceProviders> }
-    /// Has the leader's own time, because one wrong clock can move the registry's past the expiry of every token for good.
-    UpdateEnrollment { change: enrollment::Change, now: Timestamp }
-    /// A relay subscribes for a scheduler, unless the claim loses against the framework's present one.
-    SubscribeRelayed { subscribe: SubscribeFramework, session: RelaySession, claim: Claim }
-    /// The command for one operation of a relayed ACCEPT. The step is recorded with it, so that no leader repeats it.
-    AcceptRelayed {
-        framework_id: FrameworkId,
-        step: AcceptStep,
-        #[serde(with = "machine::encoding::nested")]
-        operation: Box<machine::CommandKind>
-    }
+/// Forgets the agents that became unreachable or gone before this time.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct PruneAgents {
+    /// The time.
+    pub before: Timestamp,
+}
+
+/// An agent's complete list of resource providers.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct UpdateProviders {
+    /// The agent.
+    pub agent_id: AgentId,
+    /// Its providers.
+    pub providers: Encoded<ResourceProviders>,
+}
+
+/// Has the leader's own time, because one wrong clock can move the registry's past the expiry of every token for good.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct UpdateEnrollment {
+    /// What changes.
+    pub change: enrollment::Change,
+    /// The leader's time.
+    pub now: Timestamp,
+}
+
+/// A relay subscribes for a scheduler, unless the claim loses against the framework's present one.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct SubscribeRelayed {
+    /// The subscription.
+    pub subscribe: SubscribeFramework,
+    /// The relay's session.
+    pub session: RelaySession,
+    /// What the relay knows of an earlier subscription.
+    pub claim: Claim,
+}
+
+/// The command for one operation of a relayed ACCEPT. The step is recorded with it, so that no leader repeats it.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct AcceptRelayed {
+    /// The framework.
+    pub framework_id: FrameworkId,
+    /// The position within the ACCEPT.
+    pub step: AcceptStep,
+    /// The command.
+    #[serde(with = "machine::encoding::nested")]
+    pub operation: Box<machine::CommandKind>,
 }
 
 /// The new command of the release that tests take for the next one; see [`REHEARSAL`](crate::version::REHEARSAL).
@@ -435,7 +454,7 @@ pub enum DecodeError {
         length: usize,
         /// Why.
         #[source]
-        source: postcard::Error,
+        source: crate::machine::encoding::Unreadable,
     },
     /// More bytes than the command.
     #[error("command is followed by {excess} bytes")]

@@ -184,7 +184,7 @@ mod tests {
     fn a_message_survives_being_stored() {
         let status = proto::v1::TaskId { value: "t".to_owned() };
         let encoded = Encoded::new(&status);
-        let bytes = postcard::to_stdvec(&encoded).unwrap();
+        let bytes = postcard::to_vec(&encoded).unwrap();
         let back: Encoded<proto::v1::TaskId> = postcard::from_bytes(&bytes).unwrap();
         assert_eq!(back.decode().unwrap(), status);
         assert_eq!(back, encoded);
@@ -194,7 +194,7 @@ mod tests {
     fn bytes_of_another_kind_are_an_error() {
         let encoded: Encoded<proto::v1::TaskId> = Encoded::from_bytes(vec![0xff_u8; 3]);
         assert!(encoded.decode().is_err());
-        let bytes = postcard::to_stdvec(&encoded).unwrap();
+        let bytes = postcard::to_vec(&encoded).unwrap();
         assert!(postcard::from_bytes::<Decoded<proto::v1::TaskId>>(&bytes).is_err());
     }
 }

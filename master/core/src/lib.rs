@@ -9,7 +9,6 @@
 
 pub mod allocator;
 pub mod command;
-mod compat;
 pub mod decide;
 pub mod effect;
 pub mod encoded;
@@ -27,7 +26,6 @@ pub mod validate;
 pub mod version;
 mod wire_enum;
 
-pub use compat::root::*;
 pub use effect::Effect;
 pub use encoded::{Decoded, Encoded};
 pub use event::Event;

@@ -17,7 +17,6 @@ use crate::version::{self, Feature};
 
 /// One change, with the time at which the leader proposed it.
 #[derive(Clone, Debug, PartialEq)]
-#[non_exhaustive]
 pub struct Command {
     /// The leader's wall clock. Used for every time the command records; never makes the registry's clock run backwards.
     pub proposed_at: Timestamp,
@@ -38,7 +37,6 @@ macro_rules! commands {
         /// Every kind of change. [`command`] describes the payloads.
         #[derive(Clone, Debug, PartialEq)]
         #[allow(missing_docs)]
-        #[non_exhaustive]
         pub enum CommandKind { $($(#[$only])? $name(command::$name),)* }
 
         impl CommandKind {

@@ -5,7 +5,6 @@ use std::sync::Arc;
 use proto::v1::TaskState;
 use proto::v1::task_status::Reason;
 
-pub use crate::compat::outcomes::*;
 use crate::ids::{AgentId, ExecutorId, FrameworkId, TaskId};
 
 /// What a status update changed.

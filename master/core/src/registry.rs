@@ -93,8 +93,6 @@ pub const COMPLETED_TASKS_PER_FRAMEWORK_MAX: usize = 1000;
 pub const UNREACHABLE_TASKS_PER_FRAMEWORK_MAX: usize = 1000;
 /// The default of `--registry_max_agent_count`.
 pub const UNREACHABLE_AGENTS_MAX: usize = 102_400;
-/// The same: the flag limits each of the two lists.
-pub const GONE_AGENTS_MAX: usize = 102_400;
 
 /// Where in the log a command stands.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]

@@ -171,6 +171,9 @@ pub const TENANTS: Feature = Feature {
     name: "grants, and owners in the ZooKeeper store",
 };
 
+/// The version of the previous release. A leader serves only from it on, so only replays and followers meet an earlier one.
+pub const FLOOR: u32 = UNIQUE_IDS.since;
+
 /// The version up to which this program can do everything.
 pub const SUPPORTED: u32 = FEATURES.len() as u32;
 

@@ -369,10 +369,10 @@ fn raft_changed(context: &Arc<Context>, state: &mut State, retired: &mut Retired
     leader::publish(context, state.takes_calls());
 }
 
-/// Begins to lead. The first leader of a cluster prepares it before it says that it leads: until then nobody is served, and
-/// whoever leads instead begins anew.
+/// Begins to lead. The first leader of a cluster, or of one from an earlier release, prepares it before it says
+/// that it leads. Until then nobody is served, and a successor begins anew.
 fn begin(context: &Arc<Context>, term: u64) -> State {
-    if context.had_a_leader() {
+    if raising::is_prepared(context) {
         return announce(context, term);
     }
     let (context, id) = (context.clone(), ProposalId { term, number: 0 });
@@ -390,7 +390,7 @@ fn begin(context: &Arc<Context>, term: u64) -> State {
 /// Raises the cluster version, then imports the initial state and commits the settings, which may need that version.
 async fn prepare(context: &Context, term: u64) -> Result<(), ProposeError> {
     let initial = context.config.initial_state.as_ref();
-    raising::raise_new_cluster(context, term, initial.map_or(0, |it| it.needed_version())).await?;
+    raising::raise_before_serving(context, term, initial.map_or(0, |it| it.needed_version())).await?;
     if let Some(initial) = initial.filter(|_| !context.had_a_leader()) {
         tracing::info!(node_id = context.config.node_id, %initial, "importing");
         take_over(context, initial).await?;

@@ -14,9 +14,8 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use audit::AuditLog;
 use authorization::Acls;
-use detection::ZnodePath;
+use authorization::audit::AuditLog;
 use libprocess::Firewall;
 use master_core::allocator::{AllocatorConfig, MinAllocatable};
 use master_core::command::UpdateWeights;
@@ -25,6 +24,7 @@ use master_core::validate;
 use proto::v1::{DomainInfo, WeightInfo};
 use replicated_log::{MemoryStore, Repair};
 use thiserror::Error;
+use zookeeper_protocol::ZnodePath;
 
 use self::logging_level::LogControl;
 use crate::backup::initial_state::InitialState;
@@ -95,7 +95,6 @@ impl DetectionConfig {
 
 /// Settings of one master replica. [`MasterConfig::default`] holds every default; [`MasterConfig::validate`] names what is wrong.
 #[derive(Clone)]
-#[non_exhaustive]
 pub struct MasterConfig {
     /// `--node_id`: this replica's Raft node id, at least 1.
     pub node_id: u64,

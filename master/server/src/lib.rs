@@ -7,7 +7,6 @@
 
 mod actor;
 mod backup;
-mod compat;
 mod config;
 mod explain;
 pub mod health;
@@ -28,7 +27,6 @@ pub use backup::snapshot_file::{
     Inspection, ReadStoppedError, SnapshotFileError, SnapshotHead, inspect_snapshot, read_snapshot, read_stopped,
     replay_stopped, save_stopped, write_snapshot,
 };
-pub use compat::*;
 pub use config::logging_level::LogControl;
 pub use config::rate_limits::RateLimits;
 pub use config::{ConfigError, DetectionConfig, FollowerMode, MasterConfig, RemovalRate};

@@ -140,7 +140,7 @@ impl Service for Starting {
     }
 
     fn aborts_on_stop(&self, response: &HttpResponse) -> bool {
-        crate::http::shared::stream_end::is_response_aborted(response)
+        crate::leadership::frameworks::stream::ending::is_response_aborted(response)
     }
 }
 
@@ -282,6 +282,11 @@ impl Master {
     }
 
     /// What its leaderships share.
+    #[cfg(test)]
+    pub(crate) async fn samples(&self) -> Vec<metrics::Sample> {
+        crate::http::monitoring::metrics::collect(self.context()).await
+    }
+
     #[cfg(test)]
     pub(crate) fn context(&self) -> &Arc<Context> {
         &self.context
@@ -497,13 +502,7 @@ async fn start_log(
         None => seams.unencrypted(),
     };
     let log = log_config(config);
-    let starting = async move {
-        let log = ReplicatedLog::open(log, seams, machine).await?;
-        log.pack_records_since(master_core::version::PACKED_RECORDS.since);
-        // The first version that 0.6.0 lacks.
-        log.alternate_journal_since(master_core::version::MACHINE_IDENTITIES.since);
-        Ok(log)
-    };
+    let starting = ReplicatedLog::open(log, seams, machine);
     match &config.log_runtime {
         None => starting.await,
         Some(runtime) => {
@@ -532,7 +531,6 @@ fn log_config(config: &MasterConfig) -> ReplicaConfig {
     };
     log.memory_store = config.memory_store.clone();
     log.support = config.support();
-    log.large_files_since = Some(master_core::version::LARGE_FILES.since);
     log.client_address = config.client_address();
     log.snapshot_every = config.snapshot_every;
     log.entries_kept = config.entries_kept;

@@ -6,10 +6,8 @@ pub const MESOS_VERSION: &str = "1.12.0";
 /// The cluster version up to which this program supports everything.
 pub(crate) fn supported() -> u32 {
     #[cfg(debug_assertions)]
-    match planted::pretended_release() {
-        Some(planted::Release::Former) => return 0,
-        Some(planted::Release::Next) => return master_core::version::REHEARSAL.since,
-        None => {}
+    if planted::pretends_next_release() {
+        return master_core::version::REHEARSAL.since;
     }
     master_core::version::SUPPORTED
 }

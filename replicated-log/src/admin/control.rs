@@ -4,7 +4,6 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use futures_util::future::join_all;
 use tokio::time::timeout;
-use tonic::Code;
 
 use super::{ASK_TIMEOUT, Admin};
 use crate::NodeId;
@@ -16,7 +15,6 @@ use crate::transport::reason;
 
 /// An operator's decision, which every member stores.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Control {
     /// No handover, swap or repair begins.
     Pause,
@@ -30,7 +28,6 @@ pub enum Control {
 
 /// Why the controls were not read or changed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
 pub enum ControlError {
     /// With the failure at each address.
     #[error("no member responds: {0}")]
@@ -161,7 +158,6 @@ impl Admin {
     async fn send_control(&self, address: &str, request: ControlRequest) -> Result<ControlReply, String> {
         match timeout(ASK_TIMEOUT, RepairClient::new(self.channel(address)?).control(request)).await {
             Ok(Ok(reply)) => Ok(reply.into_inner()),
-            Ok(Err(status)) if status.code() == Code::Unimplemented => Err("its release is older than 0.6.0".into()),
             Ok(Err(status)) => Err(reason(&status)),
             Err(_) => Err(format!("no response within {ASK_TIMEOUT:?}")),
         }

@@ -24,25 +24,20 @@ pub(super) const FACTOR: u32 = 3;
 pub(super) struct Voters {
     pub(super) count: usize,
     pub(super) reports: BTreeMap<NodeId, Report>,
-    /// Those of older releases: only the other end measures their links, and their disks are unknown.
-    pub(super) without_report: Vec<NodeId>,
 }
 
 impl Voters {
     pub(super) fn survey(monitor: &Monitor, status: &Status) -> Voters {
-        let mut voters = Voters {
+        let others = monitor
+            .links()
+            .reports()
+            .into_iter()
+            .filter(|(member, _)| status.voters.contains_key(member));
+        let others = others.filter_map(|(member, report)| Some((member, report?)));
+        Voters {
             count: status.voters.len(),
-            reports: BTreeMap::from([(status.node_id, monitor.report(status))]),
-            without_report: Vec::new(),
-        };
-        for (member, report) in monitor.links().reports() {
-            match report {
-                _ if !status.voters.contains_key(&member) => {}
-                Some(report) => drop(voters.reports.insert(member, report)),
-                None => voters.without_report.push(member),
-            }
+            reports: others.chain([(status.node_id, monitor.report(status))]).collect(),
         }
-        voters
     }
 
     /// The time until enough others have synced what `leader` sends; `None` if it reaches too few.
@@ -53,8 +48,7 @@ impl Voters {
             let round_trip = round_trips.get(follower)?.max(report.round_trips.get(&leader)?);
             Some(*round_trip + report.disk.current())
         });
-        let older = self.without_report.iter().filter_map(|older| round_trips.get(older));
-        let mut times: Vec<Duration> = reporting.chain(older.copied()).chain([Duration::ZERO]).collect();
+        let mut times: Vec<Duration> = reporting.chain([Duration::ZERO]).collect();
         times.sort_unstable();
         times.get(majority(self.count) - 1).copied()
     }

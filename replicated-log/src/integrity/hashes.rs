@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use planted::RepairBug;
+use planted::Bug;
 use seams::Peek;
 use tokio::sync::watch;
 
@@ -70,7 +70,7 @@ pub(super) fn compare(own: &proto::Summary, others: &BTreeMap<NodeId, proto::Sum
 
 pub(crate) async fn run(guard: Arc<Guard>, status: watch::Receiver<Status>, ticks: Ticks) {
     let mut rounds = 0_u32;
-    while !RepairBug::HashesIgnored.is_injected() {
+    while !Bug::RepairHashesIgnored.is_injected() {
         ticks.tick(INTERVAL).await;
         let dispute = match guard.verdict(&status.peek()) {
             Verdict::Agreed => None,

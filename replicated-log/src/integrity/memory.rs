@@ -31,7 +31,7 @@ impl Scrubber {
                 .limit(&self.data, self.clock.now_micros())
                 .is_some()
         };
-        if planted::RepairBug::LimitsRestarts.is_injected() && is_limited() {
+        if planted::Bug::RepairLimitsRestarts.is_injected() && is_limited() {
             return;
         }
         self.guard.quarantine.trip(Quarantine::Memory(reason));

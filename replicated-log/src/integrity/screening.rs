@@ -162,7 +162,7 @@ impl Screening {
             }
             return Err(unavailable(divergence));
         }
-        // The history says nothing of entries without commands, and releases up to 0.5.0 send none.
+        // The history says nothing of entries without commands.
         // The vote is read last, so that it is no older than the commit.
         if let Some(id) = self
             .guard

@@ -64,20 +64,9 @@ impl Answer {
         }
     }
 
-    /// A release up to 0.2.0 sends no report. It is taken to have the poller's vote unless it names another term.
-    fn of(reply: proto::IdentifyReply, own_vote: Option<Vote>) -> Answer {
-        let report = reply.report.map(Report::from).unwrap_or_else(|| {
-            let other_term = reply.term.filter(|term| *term != term_of(own_vote));
-            Report {
-                vote: other_term
-                    .map(|term| type_config::vote(term, reply.node_id, false))
-                    .or(own_vote),
-                wants_election: reply.leader.is_none(),
-                can_lead: other_term.is_none() && reply.voters.contains_key(&reply.node_id),
-                ..Report::default()
-            }
-        });
-        Answer::new(reply.node_id, reply.last_log_id.map(parse_log_id), &report)
+    fn of(reply: proto::IdentifyReply) -> Option<Answer> {
+        let report = Report::from(reply.report?);
+        Some(Answer::new(reply.node_id, reply.last_log_id.map(parse_log_id), &report))
     }
 }
 
@@ -236,7 +225,7 @@ impl Elector {
         while let Ok(Some((voter, reply))) = timeout_at(deadline, questions.next()).await {
             awaited -= usize::from(Some(voter) != suspect);
             // The probes report a voter that does not answer.
-            answers.extend(reply.ok().map(|reply| Answer::of(reply, own_vote)));
+            answers.extend(reply.ok().and_then(Answer::of));
             if self.is_quorum(|voter| voter == self.transport.node_id() || answers.iter().any(|it| it.node_id == voter))
             {
                 if awaited == 0 {

@@ -94,9 +94,9 @@ impl Links {
     }
 
     /// The member has answered a probe.
-    pub(super) fn probed(&self, member: NodeId, round_trip: Duration, report: Option<Report>) {
+    pub(super) fn probed(&self, member: NodeId, round_trip: Duration, report: Report) {
         if let Some(link) = self.links().get_mut(&member) {
-            (link.replied, link.error, link.report) = (Instant::now(), None, report);
+            (link.replied, link.error, link.report) = (Instant::now(), None, Some(report));
             link.round_trips.push(round_trip);
         }
     }
@@ -227,12 +227,6 @@ impl Links {
         })
     }
 
-    /// Whether a member runs a release that sends no reports, and so relies on openraft's heartbeats.
-    pub(super) fn has_older_release(&self) -> bool {
-        let is_older = |link: &Link| link.report.is_none() && link.round_trips.last().is_some();
-        self.links().values().any(is_older)
-    }
-
     /// Whether every member has been reachable for a while, and follows the leader with this vote.
     pub(crate) fn all_follow(&self, vote: Option<Vote>) -> bool {
         let follows = |report: &Report| report.vote == vote && !report.wants_election;
@@ -324,9 +318,9 @@ mod tests {
         assert!(links.has_quorum(&status));
         assert_eq!(links.unreachable()[&2], "no reply yet");
 
-        links.probed(3, Duration::from_millis(300), None);
+        links.probed(3, Duration::from_millis(300), Report::default());
         assert_eq!(links.shortest_step_time(), Duration::ZERO);
-        links.probed(2, Duration::from_millis(1), None);
+        links.probed(2, Duration::from_millis(1), Report::default());
         assert_eq!(links.shortest_step_time(), Duration::from_millis(1));
         let own = DiskSpeed {
             typical: Some(Duration::from_millis(2)),

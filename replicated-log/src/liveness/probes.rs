@@ -14,7 +14,7 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tokio_stream::wrappers::ReceiverStream;
-use tonic::{Code, Streaming};
+use tonic::Streaming;
 
 use super::monitor::Monitor;
 use super::report::Report;
@@ -22,7 +22,7 @@ use crate::NodeId;
 use crate::status::Status;
 use crate::transport::{Gossip, Lane, Replies, Transport, proto, reason};
 
-/// Time to open the stream, and for a reply of an older release. A dead connection is found sooner, by its keepalive.
+/// Time to open the stream. A dead connection is found sooner, by its keepalive.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(10);
 /// Silence of a member after which a snapshot to it is abandoned. It has to begin from scratch, so it outlasts a stall.
 const SNAPSHOT_SILENCE_MAX: Duration = Duration::from_secs(10);
@@ -149,7 +149,7 @@ async fn guard_entries_lane(monitor: &Monitor, transport: &Transport, member: No
 
 fn request(padding_due: &mut Instant) -> proto::ProbeRequest {
     let mut request = proto::ProbeRequest::default();
-    if *padding_due <= Instant::now() && !planted::PartialBug::SmallProbes.is_injected() {
+    if *padding_due <= Instant::now() && !planted::Bug::PartialSmallProbes.is_injected() {
         *padding_due = Instant::now() + PADDING_INTERVAL;
         // On a stream without vectored writes, h2 sends the first KiB of a frame separately.
         request.padding = bytes::Bytes::from_static(&[0; 1024 + seams::PADDING_BYTES]);
@@ -177,28 +177,17 @@ impl Prober {
             let (member, address) = (self.member, self.address.clone());
             let failure = tokio::select! {
                 biased;
-                failure = self.probe() => failure,
+                Err(ended) = self.stream() => reason(&ended),
                 never = guard_entries_lane(&monitor, &transport, member, &address) => match never {},
             };
-            if let Some(failure) = failure {
-                self.monitor.links().failed(self.member, failure);
-                self.gossip.iter().for_each(|subject| subject.disconnected(member));
-                // After a partition TCP would wait for as long again before it retransmits.
-                self.transport.close(&self.address, Lane::Entries);
-            }
+            self.monitor.links().failed(self.member, failure);
+            self.gossip.iter().for_each(|subject| subject.disconnected(member));
+            // After a partition TCP would wait for as long again before it retransmits.
+            self.transport.close(&self.address, Lane::Entries);
             if self.monitor.links().silence(self.member) > SNAPSHOT_SILENCE_MAX {
                 self.transport.close(&self.address, Lane::Snapshots);
             }
             sleep(RETRY_INTERVAL).await;
-        }
-    }
-
-    /// Probes until that fails, and returns why; `None` when the member was upgraded.
-    async fn probe(&mut self) -> Option<String> {
-        let Err(ended) = self.stream().await;
-        match ended.code() {
-            Code::Unimplemented => self.poll_older_release().await.err(),
-            _ => Some(reason(&ended)),
         }
     }
 
@@ -271,7 +260,7 @@ impl Prober {
             .for_each(|subject| subject.hear(self.member, &mut reply));
         let report = Report::from(reply.report.unwrap_or_default());
         let leads_in = report.vote.filter(|_| report.leads).map(|vote| vote.leader_id.term);
-        self.monitor.links().probed(self.member, round_trip, Some(report));
+        self.monitor.links().probed(self.member, round_trip, report);
         self.confirm(leads_in)
     }
 
@@ -290,33 +279,5 @@ impl Prober {
             self.monitor.contact().confirmed(conditions);
         }
         is_followed
-    }
-
-    /// Releases up to 0.2.0 know no probes, but say whether they lead. Returns `Ok` once the member runs a later one.
-    async fn poll_older_release(&mut self) -> Result<(), String> {
-        loop {
-            let sent = Instant::now();
-            let reply = self
-                .transport
-                .identify_member(self.member, &self.address, REPLY_TIMEOUT)
-                .await?;
-            if reply.report.is_some() {
-                return Ok(());
-            }
-            self.monitor.links().probed(self.member, sent.elapsed(), None);
-            // 0.1.0 does not say its term.
-            let own_term = || Some(self.monitor.store().vote()?.leader_id.term);
-            self.confirm(
-                reply
-                    .term
-                    .or_else(own_term)
-                    .filter(|_| reply.leader == Some(self.member)),
-            );
-            tokio::select! {
-                biased;
-                () = sleep_until(sent + self.interval()) => {}
-                Ok(()) = self.leader.changed() => {}
-            }
-        }
     }
 }

@@ -40,7 +40,7 @@ impl Elector {
         waives_lease: bool,
     ) -> Result<proto::VoteReply, Status> {
         let store = self.monitor.store();
-        // Releases up to 0.2.0 campaign by their own timers, and expect the lease to have ended by then.
+        // A member that has lost its leader itself has no lease to protect.
         let response = match waives_lease || self.wants_election() {
             true => vote_despite_lease(&self.raft, store.vote(), request).await,
             false => self.raft.vote(request).await,

@@ -19,7 +19,6 @@ const HISTORY_SPANS: usize = 16;
 
 /// How one member sees its disk and the other members.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Health {
     /// The recent time of one write and sync of its log; one that hangs counts with its age. `None` before the first.
     pub sync_time: Option<Duration>,
@@ -29,7 +28,7 @@ pub struct Health {
     pub unreachable: BTreeMap<NodeId, String>,
     /// The leader that it has heard from lately, or itself if it leads.
     pub leader: Option<NodeId>,
-    /// Damage and repairs; nothing for releases up to 0.4.0.
+    /// Damage and repairs.
     pub integrity: Integrity,
 }
 
@@ -62,8 +61,7 @@ impl<S: StateMachine> ReplicatedLog<S> {
         )
     }
 
-    /// The same of this replica and of all members that answer within `timeout`. Releases up to 0.2.0 measure nothing and are left
-    /// out.
+    /// The same of this replica and of all members that answer within `timeout`.
     pub async fn health_of_members(&self, timeout: Duration) -> BTreeMap<NodeId, Health> {
         let (transport, status) = (&self.0.base.transport, self.0.base.status.peek().clone());
         let others = status.members().filter(|(member, _)| *member != status.node_id);

@@ -56,11 +56,24 @@ pub(super) async fn open(
     let locked = data.unblock(|data| Ok((lock(data)?, Controls::read(data))));
     let (_lock, controls) = locked.await.map_err(failed)?;
     let controls = ControlStore::new(config, data.clone(), controls);
+    let mut may_upgrade = false;
     loop {
         config.repair.iter().for_each(Repair::clear);
         let node = config.node();
-        let opened = data.unblock(move |data| open_directory(data, &node, format)).await;
+        let opened = data
+            .unblock(move |data| open_directory(data, &node, format, may_upgrade))
+            .await;
         let reason = match opened {
+            Err(OpenError::Outdated(in_log)) => {
+                let snapshot = data.unblock(|data| Ok(snapshot::newest_if_intact(&data.child(SNAPSHOTS), |_| Ok(()))?));
+                let in_snapshot = snapshot
+                    .await
+                    .map_err(failed)?
+                    .map(|(meta, _)| meta.last_membership.membership().clone());
+                super::floor::check(config, seams, in_log.map(|it| *it).or(in_snapshot)).await?;
+                may_upgrade = true;
+                continue;
+            }
             Err(error) if error.is_damage() => io::Error::from(error).to_string(),
             opened => return Ok((opened.map_err(failed)?, controls)),
         };
@@ -99,7 +112,12 @@ fn lock(data: &Directory) -> Result<Option<File>, OpenError> {
     Err(io::Error::other(LOCKED).into())
 }
 
-fn open_directory(data: &Directory, node: &NodeRecord, format: ViewFormat) -> Result<Opened, OpenError> {
+fn open_directory(
+    data: &Directory,
+    node: &NodeRecord,
+    format: ViewFormat,
+    may_upgrade: bool,
+) -> Result<Opened, OpenError> {
     staging::finish(data)?;
     let log = data.child(LOG);
     if let Some(cause) = Quarantine::read(&log)? {
@@ -123,7 +141,7 @@ fn open_directory(data: &Directory, node: &NodeRecord, format: ViewFormat) -> Re
         let (disk, recovered) = LogDisk::<ModelTrees>::open(&log, node)?;
         (check(&recovered)?, LogStore::in_task(recovered, disk))
     } else {
-        let (disk, recovered) = sled::open(log.path(), node)?;
+        let (disk, recovered) = sled::open_or_upgrade(log.path(), node, may_upgrade)?;
         (check(&recovered)?, LogStore::on_thread(recovered, disk)?)
     };
     Ok(Opened {
@@ -174,7 +192,7 @@ fn assess(data: &Directory, node: &NodeRecord, format: ViewFormat, reason: Strin
         is_empty,
         restored,
         needs_operator: matches!(quarantine, Some(Quarantine::Conflict(_)))
-            && !planted::RepairBug::HistoriesIgnored.is_injected(),
+            && !planted::Bug::RepairHistoriesIgnored.is_injected(),
     })
 }
 
@@ -226,6 +244,9 @@ fn start_error(directory: &Directory, node: &NodeRecord, error: OpenError) -> St
             node_id: node.node_id,
         },
         OpenError::Io(source) if source.to_string().contains(LOCKED) => StartError::InUse { directory },
-        OpenError::Io(source) => StartError::Storage { directory, source },
+        other => StartError::Storage {
+            directory,
+            source: other.into(),
+        },
     }
 }

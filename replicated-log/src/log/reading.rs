@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use planted::{Bug, is_planted};
+use planted::Bug;
 use seams::Peek;
 
 use super::ReplicatedLog;
@@ -20,7 +20,7 @@ impl<S: StateMachine> ReplicatedLog<S> {
     /// [`ReadError::NotLeader`] when the leader changes meanwhile.
     /// Cancel safety: nothing is left behind.
     pub async fn read_barrier(&self) -> Result<LogPosition, ReadError> {
-        if is_planted(Bug::StaleRead) {
+        if Bug::StaleRead.is_injected() {
             return Ok(self.status().peek().applied.unwrap_or_default());
         }
         let limit = self.0.base.config.read_timeout;

@@ -16,7 +16,7 @@ use crate::error::StartError;
 use crate::integrity::hashes;
 use crate::liveness::{heartbeats, takeover};
 use crate::membership::start::{self, Start};
-use crate::membership::versions::{self, Surveyor};
+use crate::membership::versions::Surveyor;
 use crate::membership::whereabouts::Search;
 use crate::proposals::batcher::{Pause, batcher};
 use crate::raft::options::raft_options;
@@ -25,7 +25,6 @@ use crate::raft::waiting::Waiting;
 use crate::raft::{Raft, compaction};
 use crate::reads::read_index;
 use crate::replication::client::Factory;
-use crate::storage::log_store::Format;
 use crate::transport::server;
 use crate::types::erased::AnyMachine;
 use crate::types::runtime;
@@ -214,14 +213,6 @@ impl Replica {
             ticks,
         };
         self.keep(surveyor.run(status.clone()));
-        if let Some(since) = self.base.config.large_files_since {
-            self.raise_format(since, Format::LargeAside);
-        }
-    }
-
-    pub(super) fn raise_format(&self, since: u32, format: Format) {
-        let versions = self.base.versions.clone();
-        self.keep(versions::raise_format(versions, since, format, self.base.store.clone()));
     }
 
     fn keep(&self, work: impl Future<Output = ()> + Send + 'static) {

@@ -10,7 +10,7 @@ use super::ReplicatedLog;
 use crate::NodeId;
 use crate::types::state_machine::StateMachine;
 
-/// What a member says of itself. Older programs leave out what is optional here.
+/// What a member says of itself.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Presence {
     /// Its [`ReplicaConfig::client_address`](crate::ReplicaConfig::client_address).

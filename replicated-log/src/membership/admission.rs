@@ -83,7 +83,7 @@ impl Admission {
         })
     }
 
-    /// Supersedes any former directory of a node that joins. Releases up to 0.5.0 do not name their run.
+    /// Supersedes any former directory of a node that joins.
     async fn admit_directory(&self, node_id: NodeId, run: Option<u64>) -> Result<Incarnation, Status> {
         if let Some((address, run)) = self.transport.address_of(node_id).zip(run)
             && self

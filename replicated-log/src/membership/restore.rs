@@ -39,7 +39,7 @@ impl Origin {
     }
 
     pub(crate) fn is_restore(&self) -> bool {
-        (self.is_marked || *self.is_applied.peek()) && !planted::OperationBug::RestoreYields.is_injected()
+        (self.is_marked || *self.is_applied.peek()) && !planted::Bug::RestoreYields.is_injected()
     }
 
     pub(crate) fn to_wire(&self, status: &Status) -> Option<proto::Restore> {

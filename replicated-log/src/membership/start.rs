@@ -13,7 +13,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use planted::{Bug, is_planted};
+use planted::Bug;
 use seams::{Peek, Seams};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
@@ -212,7 +212,7 @@ async fn decide(start: &Start) -> Result<Decision, StartError> {
         (address, response.map_err(|error| error.reason))
     });
     let (responses, store) = (Responses::from_iter(join_all(requests).await), &start.store);
-    if is_planted(Bug::WipedVotes)
+    if Bug::WipedVotes.is_injected()
         && store.cluster().is_none()
         && start.config.join.is_empty()
         && let Some(id) = crate::planted_bugs::named_cluster(responses.values().flatten())

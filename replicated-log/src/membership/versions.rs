@@ -2,8 +2,7 @@
 //!
 //! Members of one cluster run different programs while it is upgraded. What a version stands for is the state machine's matter:
 //! here it is a number that only grows. Whoever leads asks every member again and again, and whoever owns the state machine may
-//! then put the highest number that all of them support into the log. A program that knows nothing of versions answers without
-//! one, which is 0.
+//! then put the highest number that all of them support into the log.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -21,7 +20,7 @@ use crate::error::MembershipError;
 use crate::liveness::links::Links;
 use crate::status::Status;
 use crate::status::notices::{Matter, Notices};
-use crate::storage::log_store::{Format, LogStore};
+use crate::storage::log_store::LogStore;
 use crate::transport::Transport;
 use crate::transport::proto::{self, Controls, IdentifyReply};
 use crate::types::ticks::Ticks;
@@ -185,15 +184,6 @@ impl Versions {
                 support.version
             ),
         })
-    }
-}
-
-/// Lets the store write this format once the version is reached from which no member goes back to a program without it.
-pub(crate) async fn raise_format(versions: Versions, since: u32, format: Format, store: LogStore) {
-    let mut reached = versions.0.reached.clone();
-    let is_reached = reached.wait_for(|reached| *reached >= since).await.is_ok();
-    if is_reached && let Err(error) = store.raise_format(format).await {
-        tracing::warn!(%error, "the log keeps its format until the next start");
     }
 }
 

@@ -24,7 +24,7 @@ pub(crate) fn check_change(
     // A larger quorum tolerates no further failure, and adds a member that can have one. No cluster grows without that step,
     // but it can wait until all voters work.
     let (quorum, raised) = (before.len() / 2 + 1, after.len() / 2 + 1);
-    if raised > quorum && !failed.is_empty() && !planted::OperationBug::HastyPromotion.is_injected() {
+    if raised > quorum && !failed.is_empty() && !planted::Bug::PromoteBesideDeadVoter.is_injected() {
         return Err(format!(
             "another voter would raise the quorum from {quorum} to {raised} while voters {failed:?} do not respond or \
              cannot write: restart or remove those members first"

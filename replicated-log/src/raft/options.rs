@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use openraft::SnapshotPolicy;
-use planted::{Defect, is_injected};
+use planted::Bug;
 
 use crate::config::{ReplicaConfig, Timers};
 use crate::error::ConfigError;
@@ -35,7 +35,7 @@ fn core_timers(configured: Timers) -> Timers {
 /// openraft's configuration for ours.
 pub(crate) fn raft_options(config: &ReplicaConfig) -> Result<Arc<openraft::Config>, ConfigError> {
     let millis = |duration: Duration| u64::try_from(duration.as_millis()).unwrap_or(u64::MAX);
-    let timers = if is_injected(Defect::FixedTimers) {
+    let timers = if Bug::FixedTimers.is_injected() {
         config.timers
     } else {
         core_timers(config.timers)

@@ -11,7 +11,7 @@ use std::time::Duration;
 use futures_util::{Stream, TryStreamExt};
 use openraft::storage::{EntryResponder, RaftStateMachine};
 use openraft::{EntryPayload, RaftSnapshotBuilder};
-use planted::{Bug, RepairBug, is_planted};
+use planted::Bug;
 
 use super::applied::Published;
 use super::waiting::{Reply, Waiting};
@@ -81,7 +81,7 @@ impl Machine {
         let before = self
             .planted
             .applied_before
-            .filter(|_| is_planted(Bug::SnapshotClaimsLess));
+            .filter(|_| Bug::SnapshotClaimsLess.is_injected());
         Builder {
             view: Some(self.machine.view()),
             history: self.published.hashes.history().clone(),
@@ -114,10 +114,10 @@ impl Machine {
         self.planted.applied_before = self.applied;
         for (entry, responder) in entries {
             self.applied = Some(entry.log_id);
-            assert!(!(RepairBug::ApplyPanics.is_injected() && entry.log_id.index == 30));
+            assert!(!(Bug::RepairApplyPanics.is_injected() && entry.log_id.index == 30));
             upto = Some(position(&entry.log_id));
             self.record_history(&entry);
-            if is_planted(Bug::ApplyTwice)
+            if Bug::ApplyTwice.is_injected()
                 && self.planted.is_first_entry()
                 && let EntryPayload::Normal(group) = &entry.payload
             {

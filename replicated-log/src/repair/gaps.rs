@@ -1,7 +1,7 @@
 //! The rules by which one log fills the gaps of another. No I/O.
 
 use openraft::LogIdOptionExt;
-use planted::RepairBug;
+use planted::Bug;
 
 use crate::storage::fragments::Fragments;
 use crate::transport::{parse_log_id, proto, wire};
@@ -22,7 +22,7 @@ impl Fragments {
         let shared = |(term, end): (u64, u64)| Some(end.min(*gaps.term_ends.get(&term)?));
         let by_term = self.term_ends().into_iter().filter_map(shared).max();
         let mut identical = by_term.max(self.committed().index().min(gaps.committed_index));
-        if RepairBug::FillsByIndex.is_injected() {
+        if Bug::RepairFillsByIndex.is_injected() {
             identical = Some(u64::MAX);
         }
         let fits = self.covered().index() <= identical || self.covered() > gaps.last_log_id.map(parse_log_id);

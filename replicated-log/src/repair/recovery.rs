@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use openraft::entry::RaftEntry;
-use planted::RepairBug;
+use planted::Bug;
 use seams::{Peek, Seams};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
@@ -70,7 +70,7 @@ enum Failure {
 
 fn no_leader(responding: usize) -> String {
     format!(
-        "waiting for a leader of release 0.5.0 or later ({responding} other members respond). If no majority is left, \
+        "waiting for a leader ({responding} other members respond). If no majority is left, \
          restore a backup, or stop the masters and run `mesoraft snapshot save FILE --work_dir=DIR --salvage`"
     )
 }
@@ -256,14 +256,14 @@ impl Recovery<'_> {
             .iter()
             .find_map(|peer| self.check_history(&peer.history, peer).err());
         peers.retain(|peer| !self.own.history.diverges_from(&peer.history));
-        if RepairBug::RecoveringVotes.is_injected()
+        if Bug::RepairRecoveringVotes.is_injected()
             && let Some(peer) = peers.first()
         {
             log = Fragments::default();
             log.cluster = Some(ClusterRecord::adopted(peer.cluster_id));
             return Ok(log);
         }
-        if log.is_exact && !RepairBug::NeedsLeader.is_injected() {
+        if log.is_exact && !Bug::RepairNeedsLeader.is_injected() {
             self.fill_gaps(&mut log, &peers, snapshots).await?;
             if log.is_complete() {
                 return Ok(log);

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use futures_util::stream::{self, BoxStream, StreamExt};
 use openraft::async_runtime::watch::WatchReceiver;
-use planted::RepairBug;
+use planted::Bug;
 use seams::Peek;
 use tokio::sync::watch;
 use tonic::Status;
@@ -108,7 +108,7 @@ impl Source {
     /// Commits a new incarnation without the requesting member, after which nothing that it has forgotten matters.
     async fn fence(&self, request: &proto::FetchRequest) -> Result<(Incarnation, LogId), Status> {
         let member = request.node_id;
-        if RepairBug::NoFence.is_injected() {
+        if Bug::RepairNoFence.is_injected() {
             let committed = self.store.contents().committed;
             return Ok((
                 Incarnation::default(),
@@ -187,7 +187,7 @@ pub(super) fn replies(
     let head = proto::FetchReply {
         vote: log.vote.as_ref().map(wire::vote),
         last_log_id: log.last.as_ref().map(wire::log_id),
-        format: log.format as u32,
+        format: crate::storage::log_store::CURRENT_FORMAT.into(),
         incarnation: incarnation.map(wire::incarnation),
         ..Default::default()
     };

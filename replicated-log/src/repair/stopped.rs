@@ -246,7 +246,10 @@ fn stopped_error(directory: String, error: OpenError) -> StoppedError {
             directory,
             reason: error.to_string(),
         },
-        OpenError::Io(source) => StoppedError::Storage { directory, source },
+        other => StoppedError::Storage {
+            directory,
+            source: other.into(),
+        },
     }
 }
 

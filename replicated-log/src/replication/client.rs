@@ -13,7 +13,7 @@ use openraft::raft::{
     VoteResponse,
 };
 use openraft::{RaftNetworkFactory, RaftNetworkV2};
-use recurring::RecurringBy;
+use seams::RecurringBy;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tonic::{Code, Status};

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use futures_util::StreamExt;
 use openraft::raft::{AppendEntriesRequest, AppendError, AppendResult, TransferLeaderRequest};
-use planted::{Bug, is_planted};
+use planted::Bug;
 use seams::Peek;
 use tokio::sync::watch;
 use tonic::{Status, Streaming};
@@ -53,7 +53,7 @@ impl Follower {
             {
                 follower.monitor.saw_commit(request.vote);
             }
-            if is_planted(Bug::SkipTermCheck) {
+            if Bug::SkipTermCheck.is_injected() {
                 parsed = parsed.map(|request| crate::planted_bugs::as_of_leader(request, follower.status.peek().vote));
             }
             let parsed = parsed.inspect_err(|status| {

@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use planted::{Release, pretended_release};
 use seams::{Clock, Peek};
 use tokio::sync::watch;
 
@@ -15,11 +14,6 @@ use crate::membership::versions::Versions;
 use crate::status::Status;
 use crate::storage::log_store::LogStore;
 use crate::transport::{Transport, proto, wire};
-
-/// False only in tests of mixed clusters.
-pub(super) fn knows_probes() -> bool {
-    pretended_release() != Some(Release::Former)
-}
 
 /// Where the parts of the reply come from.
 pub(crate) struct Identity {
@@ -49,7 +43,7 @@ impl Identity {
         }
         let status = self.status.peek().clone();
         proto::IdentifyReply {
-            report: knows_probes().then(|| self.monitor.report(&status).into()),
+            report: Some(self.monitor.report(&status).into()),
             unreachable: self.monitor.links().unreachable(),
             restore: self.origin.to_wire(&status),
             heard_leader: self.monitor.heard_leader(&status),
@@ -70,7 +64,7 @@ impl Identity {
             description: self
                 .versions
                 .own_description()
-                .filter(|_| !planted::PartialBug::SmallProbes.is_injected()),
+                .filter(|_| !planted::Bug::PartialSmallProbes.is_injected()),
             address: Some(config.advertise.clone()),
             run: Some(self.transport.run()),
             client_address: config.client_address.clone(),

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use tonic::{Request, Response, Status, Streaming};
 
-use super::identify::{Identity, knows_probes};
+use super::identify::Identity;
 use crate::NodeId;
 use crate::integrity::screening::Screening;
 use crate::liveness::election::Elector;
@@ -64,9 +64,6 @@ impl Peer for PeerService {
         &self,
         request: Request<Streaming<proto::ProbeRequest>>,
     ) -> Result<Response<Self::ProbeStream>, Status> {
-        if !knows_probes() {
-            return Err(Status::unimplemented("this release does not support the request"));
-        }
         let (caller, requests) = (caller(&request), self.gate.check(request)?);
         Ok(Response::new(self.probes.answer(caller, requests)))
     }

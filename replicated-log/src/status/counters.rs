@@ -5,70 +5,97 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
+use strum::{EnumMessage, IntoStaticStr, VariantArray};
+
 use crate::NodeId;
 use crate::types::removed::members;
 use crate::types::type_config::{Membership, Vote};
 
-macro_rules! events {
-    ($($event:ident = $name:literal, $what:literal;)*) => {
-        /// Something that is counted.
-        #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-        pub enum Event {
-            $(#[doc = $what] $event,)*
-        }
-
-        impl Event {
-            /// All of them.
-            pub const ALL: &'static [Event] = &[$(Event::$event,)*];
-
-            /// Its name in metrics: lower case, with underscores.
-            pub const fn name(self) -> &'static str {
-                match self { $(Event::$event => $name,)* }
-            }
-
-            /// What happened, for people.
-            pub const fn what(self) -> &'static str {
-                match self { $(Event::$event => $what,)* }
-            }
-        }
-
-        const EVENTS: usize = [$($name,)*].len();
-    };
+/// Something that is counted. The comments are the help texts of the metrics.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, EnumMessage, IntoStaticStr, VariantArray)]
+#[strum(serialize_all = "snake_case")]
+pub enum Event {
+    /// this replica started an election after the election timeout
+    ElectionsByTimer,
+    /// this replica started an election because the leader process exited
+    ElectionsByTakeover,
+    /// this replica started an election for a leadership transfer
+    ElectionsByTransfer,
+    /// this replica started an election after bootstrapping the cluster
+    ElectionsByFounding,
+    /// this replica became the leader
+    ElectionsWon,
+    /// this replica lost an election
+    ElectionsLost,
+    /// this replica voted for another
+    VotesGranted,
+    /// this replica rejected a vote request
+    VotesRefused,
+    /// this replica rejected a pre-vote request
+    PreVotesRefused,
+    /// this replica stepped down as leader after seeing a newer vote
+    LeadershipsEnded,
+    /// this replica rejected a command because no quorum confirmed its leadership
+    LeasesLost,
+    /// the leader's host reported that the leader process is gone
+    LeadersFoundDead,
+    /// this replica started a leadership transfer
+    TransfersAsked,
+    /// entries that conflict with the leader's log were removed
+    LogTruncations,
+    /// entries that a snapshot covers were removed
+    LogPurges,
+    /// a snapshot was written
+    SnapshotsBuilt,
+    /// a snapshot was sent to another replica, which accepted it
+    SnapshotsSent,
+    /// a snapshot of another replica replaced the state
+    SnapshotsInstalled,
+    /// a snapshot was loaded at startup
+    SnapshotsLoaded,
+    /// a received snapshot was rejected as damaged, truncated or not needed
+    SnapshotsRefused,
+    /// an append was rejected because it did not match this replica's log
+    AppendsRefused,
+    /// the disk became full
+    DiskFullEpisodes,
+    /// a write torn by a power loss was dropped at startup (simulated disks only)
+    TornTails,
+    /// a learner was added
+    LearnersAdded,
+    /// a voter was added
+    VotersPromoted,
+    /// a learner was removed
+    LearnersRemoved,
+    /// a voter was removed
+    VotersRemoved,
+    /// a joint consensus membership was applied
+    JointMemberships,
+    /// this leader completed an interrupted membership change
+    MembershipChangesFinished,
+    /// this replica bootstrapped a cluster
+    ClustersFounded,
+    /// this replica joined a cluster that another replica bootstrapped
+    ClustersAdopted,
+    /// this replica became a voter of an existing cluster
+    ClustersJoined,
 }
 
-events! {
-    ElectionsByTimer = "elections_by_timer", "this replica started an election after the election timeout";
-    ElectionsByTakeover = "elections_by_takeover", "this replica started an election because the leader process exited";
-    ElectionsByTransfer = "elections_by_transfer", "this replica started an election for a leadership transfer";
-    ElectionsByFounding = "elections_by_founding", "this replica started an election after bootstrapping the cluster";
-    ElectionsWon = "elections_won", "this replica became the leader";
-    ElectionsLost = "elections_lost", "this replica lost an election";
-    VotesGranted = "votes_granted", "this replica voted for another";
-    VotesRefused = "votes_refused", "this replica rejected a vote request";
-    PreVotesRefused = "pre_votes_refused", "this replica rejected a pre-vote request";
-    LeadershipsEnded = "leaderships_ended", "this replica stepped down as leader after seeing a newer vote";
-    LeasesLost = "leases_lost", "this replica rejected a command because no quorum confirmed its leadership";
-    LeadersFoundDead = "leaders_found_dead", "the leader's host reported that the leader process is gone";
-    TransfersAsked = "transfers_asked", "this replica started a leadership transfer";
-    LogTruncations = "log_truncations", "entries that conflict with the leader's log were removed";
-    LogPurges = "log_purges", "entries that a snapshot covers were removed";
-    SnapshotsBuilt = "snapshots_built", "a snapshot was written";
-    SnapshotsSent = "snapshots_sent", "a snapshot was sent to another replica, which accepted it";
-    SnapshotsInstalled = "snapshots_installed", "a snapshot of another replica replaced the state";
-    SnapshotsLoaded = "snapshots_loaded", "a snapshot was loaded at startup";
-    SnapshotsRefused = "snapshots_refused", "a received snapshot was rejected as damaged, truncated or not needed";
-    AppendsRefused = "appends_refused", "an append was rejected because it did not match this replica's log";
-    DiskFullEpisodes = "disk_full_episodes", "the disk became full";
-    TornTails = "torn_tails", "a write torn by a power loss was dropped at startup (simulated disks only)";
-    LearnersAdded = "learners_added", "a learner was added";
-    VotersPromoted = "voters_promoted", "a voter was added";
-    LearnersRemoved = "learners_removed", "a learner was removed";
-    VotersRemoved = "voters_removed", "a voter was removed";
-    JointMemberships = "joint_memberships", "a joint consensus membership was applied";
-    MembershipChangesFinished = "membership_changes_finished", "this leader completed an interrupted membership change";
-    ClustersFounded = "clusters_founded", "this replica bootstrapped a cluster";
-    ClustersAdopted = "clusters_adopted", "this replica joined a cluster that another replica bootstrapped";
-    ClustersJoined = "clusters_joined", "this replica became a voter of an existing cluster";
+const EVENTS: usize = Event::ALL.len();
+
+impl Event {
+    /// All of them.
+    pub const ALL: &[Event] = Event::VARIANTS;
+
+    /// Its name in metrics.
+    pub fn name(self) -> &'static str {
+        self.into()
+    }
+
+    /// What happened, for people.
+    pub fn what(self) -> &'static str {
+        self.get_documentation().unwrap_or_default()
+    }
 }
 
 /// Why this replica campaigns, other than because of its timer.

@@ -16,7 +16,6 @@ const CHANGE_EVERY: Duration = Duration::from_secs(60);
 
 /// What a notice is about; each matter has one notice at a time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-#[non_exhaustive]
 pub enum Matter {
     /// The cluster is not founded yet.
     Founding,

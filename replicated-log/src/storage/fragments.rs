@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use openraft::LogIdOptionExt;
 
-use crate::storage::log_store::{ClusterRecord, Format, Recovered};
+use crate::storage::log_store::{ClusterRecord, Recovered};
 use crate::storage::snapshot::Image;
 use crate::types::history::History;
 use crate::types::type_config::{Entry, LogId, SnapshotMeta, Vote};
@@ -13,7 +13,6 @@ use crate::types::type_config::{Entry, LogId, SnapshotMeta, Vote};
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Fragments {
     pub(crate) cluster: Option<ClusterRecord>,
-    pub(crate) format: Format,
     /// Whether `vote` and `last` are certain. Otherwise later ones may have been lost.
     pub(crate) is_exact: bool,
     pub(crate) vote: Option<Vote>,
@@ -28,7 +27,6 @@ impl From<Recovered> for Fragments {
     fn from(log: Recovered) -> Self {
         let mut fragments = Fragments {
             cluster: log.cluster,
-            format: log.format,
             is_exact: true,
             vote: log.vote,
             last: log.purged,
@@ -97,7 +95,6 @@ impl Fragments {
     pub(crate) fn to_log(&self) -> Recovered {
         Recovered {
             cluster: self.cluster.clone(),
-            format: self.format,
             vote: self.vote,
             committed: self.committed(),
             purged: self.covered(),

@@ -36,13 +36,13 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use openraft::LogState;
 use openraft::storage::RaftLogStorage;
-use planted::{Bug, is_planted};
+use planted::Bug;
 use seams::Peek;
 use tokio::time::Instant;
 
 pub(crate) use self::disk::LogDisk;
 pub(crate) use self::identity::{ClusterId, ClusterRecord, NodeRecord};
-pub(crate) use self::keys::Format;
+pub(crate) use self::keys::CURRENT_FORMAT;
 pub(crate) use self::layout::{OpenError, TREES_FILE, check_node};
 pub(crate) use self::maintenance::create;
 pub use self::memory::MemoryStore;
@@ -72,8 +72,6 @@ pub(crate) enum Change {
     Purge(LogId),
     /// Which cluster this replica belongs to.
     Cluster(ClusterRecord),
-    /// From now on at least this format is written, which earlier releases reject.
-    RaiseFormat(Format),
 }
 
 /// Where changes become durable.
@@ -132,7 +130,6 @@ pub(crate) trait Disk: Send + 'static {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Recovered {
     pub(crate) cluster: Option<ClusterRecord>,
-    pub(crate) format: Format,
     pub(crate) vote: Option<Vote>,
     pub(crate) committed: Option<LogId>,
     pub(crate) purged: Option<LogId>,
@@ -145,7 +142,6 @@ pub(crate) struct Recovered {
 /// What is in memory. Entries have consecutive indexes.
 #[derive(Debug)]
 struct State {
-    format: Format,
     vote: Option<Vote>,
     /// When it was stored, or read at the start; `None` while the next one is being stored.
     voted_at: Option<Instant>,
@@ -210,7 +206,6 @@ impl LogStore {
             counters.count(Event::TornTails);
         }
         let state = State {
-            format: recovered.format,
             vote: recovered.vote,
             voted_at: Some(Instant::now()),
             committed: recovered.committed,
@@ -323,15 +318,6 @@ impl LogStore {
         Ok(())
     }
 
-    /// See [`Change::RaiseFormat`].
-    pub(crate) async fn raise_format(&self, format: Format) -> io::Result<()> {
-        let _changing = self.0.changing.read().await;
-        self.write_durably(Change::RaiseFormat(format)).await?;
-        let mut state = self.state();
-        state.format = state.format.max(format);
-        Ok(())
-    }
-
     /// Whether this replica has never voted nor stored an entry.
     pub(crate) fn is_pristine(&self) -> bool {
         let state = self.state();
@@ -399,7 +385,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
             // entry of the term: two syncs less for each failover.
             let done = Done::Deferred;
             self.0.writer.submit(Job { change, done }).await?;
-        } else if is_planted(Bug::ForgetVote) {
+        } else if Bug::ForgetVote.is_injected() {
             let done = Done::Nobody;
             self.0.writer.submit(Job { change, done }).await?;
         } else {
@@ -460,7 +446,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     async fn truncate_after(&mut self, last_log_id: Option<LogId>) -> Result<(), io::Error> {
         let _changing = self.0.changing.read().await;
         let mut from = last_log_id.map_or(0, |last| last.index + 1);
-        if is_planted(Bug::TruncateTooMuch) {
+        if Bug::TruncateTooMuch.is_injected() {
             from = from.saturating_sub(1);
         }
         {
@@ -472,7 +458,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
                 state.entries.pop_back();
             }
         }
-        if is_planted(Bug::TruncateTooLittle) {
+        if Bug::TruncateTooLittle.is_injected() {
             return Ok(());
         }
         // Snapshots do not go through the queue. One that became durable before the truncation would, after a crash, lie beside a
@@ -488,7 +474,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
                 self.counters().count(Event::LogPurges);
             }
             state.purged = state.purged.max(Some(log_id));
-            let last = log_id.index + u64::from(is_planted(Bug::PurgeTooMuch)) * 3;
+            let last = log_id.index + u64::from(Bug::PurgeTooMuch.is_injected()) * 3;
             while state.entries.front().is_some_and(|entry| entry.log_id.index <= last) {
                 state.entries.pop_front();
             }

@@ -1,6 +1,6 @@
 //! What a member has stored for good. One that has less than it once reported runs on an older copy of its disk.
 
-use planted::RepairBug;
+use planted::Bug;
 use serde::{Deserialize, Serialize};
 
 use crate::storage::log_store::Change;
@@ -39,7 +39,7 @@ impl Progress {
 
 /// Only with an injected bug. These checks would also stop a member that votes with an empty log.
 pub(crate) fn trusts_older_images() -> bool {
-    RepairBug::OlderImageTrusted.is_injected() || RepairBug::RecoveringVotes.is_injected()
+    Bug::RepairOlderImageTrusted.is_injected() || Bug::RepairRecoveringVotes.is_injected()
 }
 
 impl std::fmt::Display for Progress {

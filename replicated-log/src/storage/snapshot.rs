@@ -12,7 +12,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Mutex, PoisonError};
 
 use bytes::Bytes;
-use planted::{Bug, is_planted};
+use planted::Bug;
 use tokio::sync::SetOnce;
 use tokio_util::task::TaskTracker;
 
@@ -393,7 +393,7 @@ impl Drop for Partial {
 impl ImageWriter {
     /// Makes the content durable. Blocks.
     pub(crate) fn finish(mut self) -> io::Result<Image> {
-        if !is_planted(Bug::SnapshotNotSynced) {
+        if !Bug::SnapshotNotSynced.is_injected() {
             self.writing.sync()?;
         }
         let finished = self.partial.0.take();

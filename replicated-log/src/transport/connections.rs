@@ -59,7 +59,7 @@ impl Connections {
     }
 
     /// The connection to `address`; opened when it is first used, and again after it broke.
-    pub(super) fn channel(&self, address: &str, lane: Lane) -> Result<Channel, Status> {
+    pub(crate) fn channel(&self, address: &str, lane: Lane) -> Result<Channel, Status> {
         let key = (address.to_owned(), lane);
         let mut channels = self.channels();
         if let Some((channel, _)) = channels.get(&key) {

@@ -3,7 +3,7 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, PoisonError};
 
-use recurring::RecurringBy;
+use seams::RecurringBy;
 use tonic::metadata::MetadataMap;
 use tonic::{Request, Status};
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use futures_util::Stream;
 use futures_util::future::BoxFuture;
-use recurring::RecurringBy;
+use seams::RecurringBy;
 use seams::{Listener, Seams};
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;

@@ -9,7 +9,7 @@ use futures_util::stream::{self, BoxStream};
 use futures_util::{Stream, StreamExt, TryFutureExt, TryStreamExt};
 use tokio::sync::{Mutex, mpsc};
 use tokio_stream::wrappers::ReceiverStream;
-use tonic::{Code, Status};
+use tonic::Status;
 
 use super::proto::TunnelPiece;
 use super::{Lane, Transport, reason};
@@ -25,7 +25,6 @@ const PIECE_BYTES: usize = 256 << 10;
 type Pieces = super::Replies<TunnelPiece>;
 
 /// One end of a tunnel. Dropping it closes the tunnel.
-#[non_exhaustive]
 pub struct Tunnel {
     /// The replica at the other end.
     pub peer: NodeId,
@@ -133,11 +132,10 @@ fn join(
         };
         std::future::ready(Ok(message))
     };
-    let describe = |status: Status| match status.code() {
-        Code::Unimplemented => "the replica runs a release before 0.4.0".to_owned(),
-        _ => reason(&status),
-    };
-    pieces.try_filter_map(completed).map_err(describe).boxed()
+    pieces
+        .try_filter_map(completed)
+        .map_err(|status: Status| reason(&status))
+        .boxed()
 }
 
 #[cfg(test)]

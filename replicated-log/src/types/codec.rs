@@ -59,7 +59,7 @@ pub(crate) fn encode_entry(entry: &Entry, out: &mut Vec<u8>) -> Result<(), Codec
         }
         EntryPayload::Membership(membership) => {
             out.put_u8(KIND_MEMBERSHIP);
-            let body = postcard::to_allocvec(membership).map_err(|error| CodecError::Membership(error.to_string()))?;
+            let body = postcard::to_vec(membership).map_err(|error| CodecError::Membership(format!("{error:?}")))?;
             out.put_slice(&body);
         }
     }
@@ -91,7 +91,7 @@ pub(crate) fn decode_entry(mut input: Bytes) -> Result<Entry, CodecError> {
         KIND_COMMANDS => EntryPayload::Normal(decode_group(&mut input, total)?),
         KIND_MEMBERSHIP => {
             let (membership, rest) = postcard::take_from_bytes::<Membership>(&input)
-                .map_err(|error| CodecError::Membership(error.to_string()))?;
+                .map_err(|error| CodecError::Membership(format!("{error:?}")))?;
             let rest = rest.len();
             input.advance(input.len() - rest);
             EntryPayload::Membership(membership)

@@ -133,7 +133,7 @@ impl History {
     fn fork(&self, other: &History) -> Option<u64> {
         let both = [self.first_missing_from(other), other.first_missing_from(self)];
         let fork = both.into_iter().flatten().min();
-        fork.filter(|_| !planted::RepairBug::HistoriesIgnored.is_injected())
+        fork.filter(|_| !planted::Bug::RepairHistoriesIgnored.is_injected())
     }
 
     pub(crate) fn diverges_from(&self, other: &History) -> bool {

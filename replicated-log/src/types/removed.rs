@@ -20,10 +20,10 @@ pub(crate) const REMOVED: NodeId = 0;
 /// Before the ids; the space keeps the text from being an address.
 const PREFIX: &str = "removed ";
 
-/// Before the id of a replaced voter. Releases up to 0.4.0 skip such a word.
+/// Before the id of a replaced voter.
 const SPARE: &str = "spare=";
 
-/// Before `ID:TERM.INDEX`. Releases up to 0.5.0 skip such a word.
+/// Before `ID:TERM.INDEX`.
 const INCARNATION: &str = "incarnation=";
 
 fn parse_incarnation(word: &str) -> Option<(NodeId, Incarnation)> {

@@ -6,7 +6,6 @@
 
 mod admin;
 mod autopilot;
-mod compat;
 mod conditions;
 mod counters;
 mod disk_errors;

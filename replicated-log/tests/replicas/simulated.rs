@@ -68,7 +68,7 @@ fn run(seed: u64) {
         .max_message_latency(Duration::from_millis(4))
         .build();
     let (handles, events) = (Handles::default(), Events::default());
-    let seams = simulation::seams(seed);
+    let seams = sim_host::seams(seed);
     let mut machines = BTreeMap::new();
     let mut disks = BTreeMap::new();
     for node_id in 1..=3 {

@@ -159,7 +159,16 @@ pub fn start_agents_with_executors(
     agents: usize,
     new_executor: fn() -> Box<dyn HollowExecutor>,
 ) -> Result<Fleet> {
-    let start = async |config, seams| Fleet::start_with_executors(config, seams, new_executor).await;
+    let start = async |config, seams| {
+        Fleet::start(
+            FleetConfig {
+                new_executor: Some(new_executor),
+                ..config
+            },
+            seams,
+        )
+        .await
+    };
     start_fleet(runtime, cluster, agents, AGENTS_PER_PORT, start)
 }
 

@@ -7,12 +7,13 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
 use bytes::{Bytes, BytesMut};
-use detection::codec::{
-    ConnectReply, ConnectRequest, Operation, Reply, Request, decode_children, decode_data, error_code, take_frame, xid,
-};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpSocket, TcpStream};
 use tokio::time::timeout;
+use zookeeper_protocol::codec::{
+    ConnectReply, ConnectRequest, Reply, decode_children, decode_data, error_code, take_frame, xid,
+};
+use zookeeper_protocol::protocol::Request;
 
 /// The directory, of the masters' default.
 const DIRECTORY: &str = "/mesos";
@@ -105,7 +106,7 @@ impl Client {
     async fn follow(&mut self, progress: &Progress) -> Result<()> {
         loop {
             match timeout(PING_INTERVAL, self.frame()).await {
-                Err(_) => self.send(xid::PING, Operation::Ping).await?,
+                Err(_) => self.send(xid::PING, Request::Ping).await?,
                 Ok(frame) => self.note(&frame?)?,
             }
             if std::mem::take(&mut self.has_changed) {
@@ -117,17 +118,17 @@ impl Client {
 
     /// Reads the leader's data with a watch for the next one; returns the state of the tree they are of.
     async fn look(&mut self) -> Result<i64> {
-        let children = Operation::GetChildren {
-            path: DIRECTORY,
+        let children = Request::GetChildren {
+            path: DIRECTORY.to_string(),
             watch: true,
-            stat: false,
+            with_stat: false,
         };
         let (_, body) = self.ask(children).await?;
         let name = decode_children(&body)?.first().context("no leader")?.to_string();
         let path = format!("{DIRECTORY}/{name}");
         let (zxid, body) = self
-            .ask(Operation::GetData {
-                path: &path,
+            .ask(Request::GetData {
+                path: (&path).to_string(),
                 watch: false,
             })
             .await?;
@@ -135,7 +136,7 @@ impl Client {
         Ok(zxid)
     }
 
-    async fn ask(&mut self, operation: Operation<'_>) -> Result<(i64, Bytes)> {
+    async fn ask(&mut self, operation: Request) -> Result<(i64, Bytes)> {
         self.send(1, operation).await?;
         loop {
             let frame = self.frame().await?;
@@ -154,9 +155,9 @@ impl Client {
         Ok(())
     }
 
-    async fn send(&mut self, xid: i32, operation: Operation<'_>) -> Result<()> {
+    async fn send(&mut self, xid: i32, operation: Request) -> Result<()> {
         let mut out = BytesMut::new();
-        Request { xid, operation }.encode(&mut out);
+        operation.encode(xid, &mut out);
         Ok(self.stream.write_all(&out).await?)
     }
 

@@ -42,7 +42,7 @@ impl Registry {
     }
 
     fn start(folder: &Path, mut settings: Value) -> Result<Registry> {
-        let port = test_ports::free_port();
+        let port = local_cluster::ports::free_port();
         let data = folder.join(format!("registry-{port}"));
         settings["version"] = json!("0.1");
         settings["storage"] = json!({"filesystem": {"rootdirectory": data}});

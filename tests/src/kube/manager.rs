@@ -1,7 +1,7 @@
 //! A manager on a plain [`Cluster`], without Kubernetes programs.
 
 use anyhow::Result;
-use test_ports::free_port;
+use local_cluster::ports::free_port;
 
 use crate::cluster::{Cluster, PATIENCE, binary};
 use crate::node::Node;

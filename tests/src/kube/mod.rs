@@ -14,8 +14,8 @@ use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
+use local_cluster::ports::free_port;
 use serde_json::{Value, json};
-use test_ports::free_port;
 
 use crate::cluster::PATIENCE;
 use crate::framework::client;

@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
 use anyhow::{Context, Result, ensure};
+use local_cluster::ports::free_port;
 use serde_json::{Value, json};
-use test_ports::free_port;
 
 use super::ControlPlane;
 use crate::cluster::{Builder, Cluster, binary};
@@ -53,6 +53,7 @@ impl Stage {
     pub fn framework(&self, name: &str) -> Result<Node> {
         let mut arguments = vec![
             "kubernetes".to_owned(),
+            "--nodes=tasks".to_owned(),
             format!("--master={}", self.cluster.addresses()),
             format!("--kubeconfig={}", self.account.display()),
             format!("--port={}", free_port()),

@@ -8,12 +8,12 @@ use std::os::fd::AsRawFd;
 use std::os::unix::fs::{DirBuilderExt, DirEntryExt, FileExt, MetadataExt, OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use fuser::{
-    BsdFileFlags, FileAttr, FileHandle, FileType, Filesystem, FopenFlags, Generation, INodeNo, LockOwner, OpenFlags,
+    FileAttr, FileHandle, FileType, Filesystem, FopenFlags, Generation, INodeNo, LockOwner, Mode, OpenFlags, Owner,
     RenameFlags, ReplyAttr, ReplyCreate, ReplyData, ReplyDirectory, ReplyEmpty, ReplyEntry, ReplyStatfs, ReplyWrite,
-    Request, TimeOrNow, WriteFlags,
+    Request, SecurityContext, SetAttr, WriteFlags,
 };
 use nix::fcntl::{self, renameat2};
 use nix::sys::statvfs::fstatvfs;
@@ -125,41 +125,58 @@ impl Filesystem for Passthrough {
         &self,
         request: &Request,
         node: INodeNo,
-        mode: Option<u32>,
-        _: Option<u32>,
-        _: Option<u32>,
-        size: Option<u64>,
-        _: Option<TimeOrNow>,
-        _: Option<TimeOrNow>,
-        _: Option<SystemTime>,
+        changes: SetAttr,
         handle: Option<FileHandle>,
-        _: Option<SystemTime>,
-        _: Option<SystemTime>,
-        _: Option<SystemTime>,
-        _: Option<BsdFileFlags>,
+        _: bool,
         reply: ReplyAttr,
     ) {
         let file = or_fail!(reply, self.file(node));
-        if let Some(mode) = mode {
-            or_fail!(reply, file.set_permissions(Permissions::from_mode(mode)));
+        if let Some(mode) = changes.mode {
+            or_fail!(reply, file.set_permissions(Permissions::from_mode(mode.bits().into())));
         }
-        if let Some(size) = size {
+        if let Some(size) = changes.size {
             or_fail!(reply, file.set_len(size));
         }
         self.getattr(request, node, handle, reply);
     }
 
-    fn mkdir(&self, request: &Request, parent: INodeNo, name: &OsStr, mode: u32, _: u32, reply: ReplyEntry) {
+    fn mkdir(
+        &self,
+        request: &Request,
+        parent: INodeNo,
+        name: &OsStr,
+        mode: Mode,
+        _: Mode,
+        _: Owner,
+        _: &[SecurityContext<'_>],
+        reply: ReplyEntry,
+    ) {
         let path = or_fail!(reply, self.path(parent)).join(name);
-        or_fail!(reply, fs::DirBuilder::new().mode(mode).create(path));
+        or_fail!(reply, fs::DirBuilder::new().mode(mode.bits().into()).create(path));
         self.lookup(request, parent, name, reply);
     }
 
-    fn create(&self, _: &Request, parent: INodeNo, name: &OsStr, mode: u32, _: u32, _: i32, reply: ReplyCreate) {
+    fn create(
+        &self,
+        _: &Request,
+        parent: INodeNo,
+        name: &OsStr,
+        mode: Mode,
+        _: Mode,
+        _: fuser::OpenFlags,
+        _: bool,
+        _: Owner,
+        _: &[SecurityContext<'_>],
+        reply: ReplyCreate,
+    ) {
         let path = or_fail!(reply, self.path(parent)).join(name);
         or_fail!(
             reply,
-            File::options().write(true).create_new(true).mode(mode).open(&path)
+            File::options()
+                .write(true)
+                .create_new(true)
+                .mode(mode.bits().into())
+                .open(&path)
         );
         let created = or_fail!(reply, self.look_up(&path));
         reply.created(&TTL, &created, Generation(0), FileHandle(0), FopenFlags::empty());
@@ -183,6 +200,7 @@ impl Filesystem for Passthrough {
         new_parent: INodeNo,
         new_name: &OsStr,
         flags: RenameFlags,
+        _: Option<Owner>,
         reply: ReplyEmpty,
     ) {
         let from = or_fail!(reply, self.file(parent));

@@ -4,7 +4,7 @@ use std::fs;
 use std::path::Path;
 
 use anyhow::Result;
-use test_ports::free_port;
+use local_cluster::ports::free_port;
 
 use super::{SMALL_JVM, SUPERUSER_DIGEST, java, word};
 use crate::cluster::PATIENCE;

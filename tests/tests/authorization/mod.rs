@@ -111,7 +111,7 @@ fn check_nothing_is_missed(rows: &[Row]) -> Result<()> {
         let manual = include_str!("../../../docs/security/authorization.md");
         ensure!(manual.contains(&format!("`{action}`")), "{action} is not in the manual");
     }
-    let paths = include_str!("../../../master/ui/src/path.rs").split('"');
+    let paths = include_str!("../../../master/pages/src/path.rs").split('"');
     for page in paths.filter(|it| it.starts_with("/ui/") && !it.contains(['.', '?']) && !OPEN_PAGES.contains(it)) {
         ensure!(
             rows.iter().any(|row| row.name.split([' ', '?']).nth(1) == Some(page)),

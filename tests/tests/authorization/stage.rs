@@ -88,7 +88,7 @@ fn start_cluster() -> Result<Cluster> {
     let mut cluster = Cluster::builder()
         .masters(1)
         .agents(2)
-        .master_flag(&format!("--zk_port={}", test_ports::free_port()))
+        .master_flag(&format!("--zk_port={}", local_cluster::ports::free_port()))
         .master_flag("--zk_store")
         .master_flag("--authenticate_agents")
         .master_flag("--authenticate_http_frameworks")

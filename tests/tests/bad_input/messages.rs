@@ -30,7 +30,7 @@ fn messages_from_nobody_are_dropped() -> Result<()> {
     let port = bench.port();
     let before = master::active_agents(port)?;
     let mut rows = Differences::default();
-    let pid = format!("slave(1)@127.0.0.1:{}", test_ports::free_port());
+    let pid = format!("slave(1)@127.0.0.1:{}", local_cluster::ports::free_port());
     let nobody = Some(pid.as_str());
     // UnregisterSlave and a Pong need an agent; a body of two bytes is no message at all. Field 1 of
     // UnregisterSlaveMessage is the agent id, a message whose field 1 is its value.

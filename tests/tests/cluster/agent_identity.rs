@@ -9,7 +9,6 @@ use anyhow::{Context, Result, ensure};
 use cluster_tests::cluster::{Builder, Cluster, PATIENCE, binary};
 use cluster_tests::journal::wait_for_starts;
 use cluster_tests::processes::Trace;
-use cluster_tests::releases::binary_of_0_5;
 use cluster_tests::subscriber::{Subscriber, framework_info};
 use cluster_tests::wait::{wait_for, wait_until};
 use cluster_tests::{http, master};
@@ -390,45 +389,5 @@ fn a_moved_agent_keeps_its_id_and_a_displaced_one_its_tasks() -> Result<()> {
     site.logs(0, "is running at 127.0.0.2")?;
     site.stop(1)?;
     ensure!(site.registered(0)? == original && task.is_alive());
-    site.cluster.passed()
-}
-
-#[test]
-#[ignore = "needs root and the binary of 0.5.0"]
-fn ids_are_kept_during_an_upgrade() -> Result<()> {
-    let builder = Cluster::builder().agent_flag("--registration_backoff_factor=100ms");
-    let mut site = Site::new(builder, &binary_of_0_5()?)?;
-    site.program = binary_of_0_5()?;
-    site.join(0, host(1))?;
-    let first = site.create_volume()?;
-    site.copy_to(1)?;
-
-    site.program = binary()?;
-    let original = site.join(0, rebooted(9, 4092))?;
-    ensure!(
-        original
-            == Listed {
-                memory: 3068.0,
-                ..first
-            }
-    );
-    let task = site.run_task()?;
-    site.boot(1, host(2))?;
-    site.check_is_new(1, &original)?;
-
-    site.cluster.agents[1].set_flag("ip", "127.0.1.2");
-    site.join(1, host(4))?;
-
-    site.copy_to(2)?;
-    site.boot(2, host(3))?;
-    site.logs(2, "waiting to reregister")?;
-    site.program = binary_of_0_5()?;
-    ensure!(site.join(0, rebooted(9, 4092))? == original);
-    site.cluster.masters[0].kill9()?;
-    site.cluster.masters[0].set_program(binary()?);
-    site.cluster.masters[0].start()?;
-    site.cluster.wait_for_leader()?;
-    site.check_is_new(2, &original)?;
-    site.check_running(&task)?;
     site.cluster.passed()
 }

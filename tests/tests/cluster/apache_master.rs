@@ -15,7 +15,7 @@ fn both_masters_treat_random_calls_alike() -> Result<()> {
         .arg(binary()?);
     command
         .arg("--ports")
-        .args([(); 3].map(|()| test_ports::free_port().to_string()));
+        .args([(); 3].map(|()| local_cluster::ports::free_port().to_string()));
     command.args(std::env::var("MESORAFT_SEEDS").map(|seeds| format!("--seeds={seeds}")));
     let output = command
         .env("MESORAFT_LIBMESOS", client("MESORAFT_LIBMESOS", "apache/libmesos.so")?)

@@ -17,9 +17,9 @@ use cluster_tests::node::Node;
 use cluster_tests::processes;
 use cluster_tests::releases::previous_binary;
 use cluster_tests::wait::{wait_for, wait_until};
+use local_cluster::ports::free_port;
 use nix::sys::signal::Signal;
 use serde_json::Value;
-use test_ports::free_port;
 
 /// Bounds a command that has nothing to wait for.
 const PROMPT: Duration = Duration::from_secs(90);

@@ -8,8 +8,8 @@ use cluster_tests::cluster::{PATIENCE, binary};
 use cluster_tests::node::Node;
 use cluster_tests::wait::{wait_for, wait_until};
 use cluster_tests::{master, processes};
+use local_cluster::ports::{free_port, free_ports};
 use nix::sys::signal::Signal;
-use test_ports::{free_port, free_ports};
 
 const EXIT: Duration = Duration::from_secs(40);
 

@@ -115,8 +115,6 @@ fn settings_work_as_meant_or_are_named_in_the_status() -> Result<()> {
     let mut cluster = Cluster::builder()
         .agents(1)
         .master_flag("--weights=web=3;batch=1")
-        .master_flag("--registry_gc_interval=0secs")
-        .master_flag("--max_completed_frameworks=many")
         .master_flag(r#"--firewall_rules={"disabled_endpoints":{"paths":["/files/*","/profiler/start"]}}"#)
         .agent_flag("--hostname=web-2")
         .agent_flag(r#"--default_container_info={"type":"MESOS","hostnme":"a"}"#)
@@ -136,8 +134,6 @@ fn settings_work_as_meant_or_are_named_in_the_status() -> Result<()> {
     assert_eq!(count(port, "GET_WEIGHTS", "weight_infos")?, 2);
     assert_eq!(http::get(port, "/files/browse?path=/", TIMEOUT)?.status, 403);
     for words in [
-        "--registry_gc_interval is ignored",
-        "--max_completed_frameworks is ignored: invalid value 'many'",
         r#""/profiler/start" matches no endpoint"#,
         r#"--default_container_info: "hostnme" is ignored"#,
         r#""web-*" is not a host name"#,

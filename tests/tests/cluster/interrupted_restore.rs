@@ -6,7 +6,7 @@ use std::process::Command;
 use anyhow::{Result, ensure};
 use cluster_tests::cluster::{Cluster, PATIENCE, binary};
 use cluster_tests::node::Node;
-use cluster_tests::releases::binary_of_0_5;
+use cluster_tests::releases::unpack;
 use cluster_tests::wait::{wait_for, wait_until};
 use cluster_tests::zookeeper::wire::mode::PERSISTENT;
 use cluster_tests::zookeeper::{Session, store};
@@ -179,21 +179,15 @@ fn masters_that_stopped_before_the_first_part_of_an_import_do_not_serve_an_empty
 }
 
 #[test]
-#[ignore = "needs the binary of 0.5.0"]
 fn status_reports_a_cluster_that_an_earlier_release_has_left_half_restored() -> Result<()> {
-    let (mut cluster, former, current) = (store().lay_out()?, binary_of_0_5()?, binary()?);
-    cluster.masters.iter_mut().for_each(|it| it.set_program(&former));
-    interrupt_restore(&mut cluster)?;
-    cluster.masters.iter_mut().try_for_each(Node::start)?;
+    let mut cluster = store().masters(1).lay_out()?;
+    unpack("stored-by-13fa515-half-restored.tar.gz", &cluster.master_folder(0))?;
+    cluster.masters[0].set_flag("cluster", "gold");
+    cluster.masters[0].start()?;
     cluster.wait_for_leader()?;
-    for master in &mut cluster.masters {
-        master.kill9()?;
-        master.set_program(&current);
-        master.start()?;
-    }
     let output = reported(&cluster, "an earlier release began to serve a part of the snapshot")?;
     ensure!(output.contains("restore   incomplete"), "{output}");
     // It may have newer writes, so it keeps serving.
-    ensure!(session(&cluster)?.children("/data")?.len() < NODES);
+    ensure!(session(&cluster)?.children("/data")?.len() == 16);
     cluster.passed()
 }

@@ -5,8 +5,8 @@ use std::process::{Command, Output};
 use anyhow::{Context, Result, ensure};
 use cluster_tests::cluster::{Cluster, PATIENCE, binary};
 use cluster_tests::wait::{wait_for, wait_until};
+use local_cluster::ports::free_port;
 use serde_json::{Value, json};
-use test_ports::free_port;
 
 fn mesoraft(arguments: &[&str]) -> Result<Output> {
     let output = Command::new(binary()?).args(arguments).output();

@@ -83,7 +83,7 @@ fn it_does_not_bypass_zk_tls_only() -> Result<()> {
         .lay_out()?;
     relay::enable(&mut cluster, 0);
     let master = &mut cluster.masters[0];
-    master.set_flag("zk_tls_port", &test_ports::free_port().to_string());
+    master.set_flag("zk_tls_port", &local_cluster::ports::free_port().to_string());
     master.start()?;
     wait_until("the master exits", PATIENCE, || Ok(!master.is_running()))?;
     ensure!(

@@ -151,24 +151,14 @@ fn a_backup_of_a_running_or_stopped_master_restores_the_tree_without_sessions() 
 }
 
 #[test]
-fn the_port_is_read_only_until_all_masters_are_upgraded_and_without_the_flag() -> Result<()> {
-    const RELEASE: &str = "MESORAFT_PRETENDED_RELEASE";
+fn the_port_is_read_only_without_the_flag() -> Result<()> {
     let mut cluster = Cluster::builder().masters(2).detection().lay_out()?;
-    cluster.masters[0].set_env(RELEASE, "former");
     cluster.masters[1].set_flag("zk_store", "true");
     cluster.masters.iter_mut().try_for_each(Node::start)?;
-    for (index, remedy) in ["start all masters with --zk_store", "upgrade the other masters"]
-        .into_iter()
-        .enumerate()
-    {
-        let mut client = open(&cluster, index)?;
-        assert_eq!(client.children("/mesos")?.len(), 1);
-        assert_eq!(create(&mut client, "/state", 0)?, code::NO_AUTH);
-        logs(&cluster.masters[index], remedy)?;
-    }
-    cluster.masters[0].set_env(RELEASE, "next");
-    cluster.restart_master(0)?;
-    logs(&cluster.masters[1], "all masters support --zk_store now")?;
+    let mut client = open(&cluster, 0)?;
+    assert_eq!(client.children("/mesos")?.len(), 1);
+    assert_eq!(create(&mut client, "/state", 0)?, code::NO_AUTH);
+    logs(&cluster.masters[0], "start all masters with --zk_store")?;
     assert_eq!(create(&mut open(&cluster, 1)?, "/state", 0)?, 0);
     assert_eq!(open(&cluster, 0)?.children("/")?, ["mesos"]);
     cluster.masters[0].set_flag("zk_store", "true");
@@ -250,7 +240,7 @@ fn unsupported_features_are_rejected_and_logged_and_monitoring_sees_the_quorum()
 
 #[test]
 fn with_tls_only_the_plain_port_serves_just_the_leader() -> Result<()> {
-    let port = test_ports::free_port();
+    let port = local_cluster::ports::free_port();
     let builder = store().masters(1).tls().master_flag("--zk_tls_only");
     let cluster = builder.master_flag(&format!("--zk_tls_port={port}")).start()?;
     let mut plain = open(&cluster, 0)?;

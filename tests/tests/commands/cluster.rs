@@ -10,7 +10,10 @@ use crate::commands::{eventually, has, json, launch, refused, said, shell};
 #[test]
 fn flags_win_over_variables_and_these_over_the_config_file() -> Result<()> {
     let cluster = Cluster::builder().masters(1).start()?;
-    let (right, wrong) = (cluster.addresses(), format!("127.0.0.1:{}", test_ports::free_port()));
+    let (right, wrong) = (
+        cluster.addresses(),
+        format!("127.0.0.1:{}", local_cluster::ports::free_port()),
+    );
     let configure = |text: &str| {
         said(
             &cluster,

@@ -72,8 +72,8 @@ fn every_flag_and_command_names_a_file_of_the_wrong_kind() -> Result<()> {
         ]),
         (agent, &["--credential=wrong", "--http_credentials=wrong", "--resources=file://wrong", "--attributes=file://wrong"]),
         (kubernetes, &[
-            "--kubeconfig=wrong", "--kubeconfig=absent --kubelet_client_ca=wrong",
-            "--kubeconfig=absent --tls_cert_file=wrong --tls_private_key_file=wrong",
+            "--nodes=tasks --kubeconfig=wrong", "--nodes=tasks --kubeconfig=absent --kubelet_client_ca=wrong",
+            "--nodes=tasks --kubeconfig=absent --tls_cert_file=wrong --tls_private_key_file=wrong",
             "--kubeconfig=absent --nodes=kubelets --bootstrap_kubeconfig=wrong",
             "--kubeconfig=absent --nodes=kubelets --bootstrap_kubeconfig=b --kubelet_config=wrong",
         ]),

@@ -19,7 +19,7 @@ fn none(cluster: &Cluster, conditions: &str) -> Result<()> {
 fn state_and_keys_are_private_with_the_most_open_umask() -> Result<()> {
     // For its folder.
     let cluster = Cluster::builder().masters(1).lay_out()?;
-    let port = test_ports::free_ports(101);
+    let port = local_cluster::ports::free_ports(101);
     let line = format!(
         "umask 0; exec {1} local --masters=1 --agents=1 --port={port} --work_dir={0}/local",
         cluster.folder().display(),

@@ -41,7 +41,7 @@ fn the_failed_backup_of_a_follower_shows_on_every_surface() -> Result<()> {
     for page in ["/", "/ui/masters"] {
         shows(&cluster, leader, page, &[FAILED, &source])?;
     }
-    let typed = r#"{"topic":"backups-fail","severity":"warning""#;
+    let typed = r#","topic":"backups-fail","severity":"warning""#;
     shows(
         &cluster,
         follower,

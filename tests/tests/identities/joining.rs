@@ -37,8 +37,6 @@ fn init_runs_a_task_and_clients_join_with_the_permissions_of_their_role() -> Res
         for command in 'quota remove web' "agents drain $NET.2" 'snapshot save backup' 'tokens list'; do fails_with '403|everything' as vera $command; done
         fails_with 'Not authorized' as vera run -- true
         mesoraft identities list | grep 'vera *viewer'
-        # Release 0.6.0 would not understand the list otherwise.
-        mesoraft api /enrollment --data='"identities"' > listed; absent '"viewer"' listed
         test -z "$(find 1/etc/mesoraft/{identity,secrets.key} shop -type f -size +0 -perm /077)""#])
 }
 

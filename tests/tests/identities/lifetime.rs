@@ -1,7 +1,7 @@
 //! Renewal, rotation, restore and adoption.
 
 use anyhow::Result;
-use cluster_tests::releases::{binary_of_0_5, binary_of_0_6};
+use cluster_tests::releases::{binary_of_0_6, previous_binary};
 
 use super::{FULL_CLUSTER, run};
 
@@ -85,10 +85,10 @@ pub(crate) fn a_backup_and_the_key_restore_the_cluster_and_the_agents_return() -
 }
 
 #[test]
-#[ignore = "needs the binary of 0.5.0"]
+#[ignore = "needs the previous release"]
 fn a_cluster_of_the_previous_guide_adopts_identities_without_losing_a_task() -> Result<()> {
     run(&[
-        &format!("PREVIOUS={}", binary_of_0_5()?.display()),
+        &format!("PREVIOUS={}", previous_binary()?.display()),
         r#"ln -sf $PREVIOUS bin/mesoraft
         mesoraft certs init; mesoraft certs issue operator ops
         echo ops one > pki/ops.credential; echo agents two > pki/agent.credential; cat pki/*.credential > pki/credentials
@@ -112,7 +112,6 @@ fn a_cluster_of_the_previous_guide_adopts_identities_without_losing_a_task() -> 
         eventually has_agents 1
         ln -sf $CURRENT bin/mesoraft
         start_task
-        fails_with 'release 0.6.0' mesoraft identities adopt
         for n in 1 2 3; do stop $n master; start $n master; eventually mesoraft status; done
 
         eventually 'mesoraft identities adopt > printed'
@@ -142,37 +141,23 @@ fn identities_of_0_6_0_are_protected_and_follow_their_machines() -> Result<()> {
         on 1 init --agent=false; token agent > agent.token
         for n in 2 3; do on $n join --token_file=agent.token; done
         token framework executors --dir=executors
-        before="$($CURRENT agents list | grep -oP '\S+-S\d+' | sort) $(identity_id 2 agent)"
-        mesoraft members hold-version
+        before="$(mesoraft agents list | grep -oP '\S+-S\d+' | sort) $(identity_id 2 agent)"
+        stop 2 agent; stop 3 agent; stop 1 master
         ln -sf $CURRENT bin/mesoraft
-        # Under a leader of the previous release.
+        start 1 master; start 2 agent; start 3 agent; eventually has_agents 2
         on 2 join
-        stop 1 master; start 1 master; eventually has_agents 2
 
         revoked=$(token master); mesoraft tokens revoke $revoked
-        # steal PROGRAM DIRECTORY TOKEN FLAG...
+        # steal DIRECTORY TOKEN FLAG...
         steal() {
-            rm -rf loot; mkdir loot; cp $2/key.pem loot
-            $1 join "${@:3}" --dir=loot --timeout=5secs || true
-            absent $(secret $2) loot
+            rm -rf loot; mkdir loot; cp $1/key.pem loot
+            mesoraft join "${@:2}" --dir=loot --timeout=5secs || true
+            absent $(secret $1) loot
         }
-        steal_all() {
-            for program in $PREVIOUS $CURRENT; do
-                steal $program executors $(token framework other)
-                steal $program $(identity 1 master) $revoked --ip=$NET.1
-                steal $program $(identity 1 master) --token_file=agent.token --ip=$NET.1
-                steal $program $(identity 2 agent) --token_file=agent.token --ip=$NET.2
-            done
-        }
-        steal_all
-        fails_with 'needs cluster version 17' token viewer vera
-        fails_with 'needs cluster version 17' mesoraft join --root=2 --ip=$NET.12
-        eventually has_agents 2
-        mesoraft members release-version
-        eventually token viewer vera --dir=vera
-        steal_all
-        $PREVIOUS identities list | grep vera
-        $PREVIOUS join --token_file=agent.token --root=4 --ip=$NET.4; mesoraft leave --root=4
+        steal executors $(token framework other)
+        steal $(identity 1 master) $revoked --ip=$NET.1
+        steal $(identity 1 master) --token_file=agent.token --ip=$NET.1
+        steal $(identity 2 agent) --token_file=agent.token --ip=$NET.2
 
         # This data has nothing beside it that names its cluster.
         stop 3 agent; rm -r 3/etc

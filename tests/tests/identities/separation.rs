@@ -34,7 +34,7 @@ pub(crate) fn an_agents_token_yields_no_other_role_or_address() -> Result<()> {
     }
     // The command rejects --hosts, so this request is made by hand.
     let request = format!(
-        r#"'{{"join":{{"secret":{:?},"address":"'$NET.3'","hosts":["'$NET.1'","master.example.org"],"requests":[["agent",{{"api":"'"$csr"'","raft":""}}]]}}}}'"#,
+        r#"'{{"join":{{"secret":{:?},"address":"'$NET.3'","hosts":["'$NET.1'","master.example.org"],"requests":[["agent",{{"api":"'"$csr"'","raft":""}}]],"claims":[{{"role":"agent"}}]}}}}'"#,
         token.secret
     );
     site.run(&format!(

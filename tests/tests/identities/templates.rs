@@ -77,8 +77,9 @@ fn an_installation_of_0_6_0_writes_backups_unless_they_are_turned_off() -> Resul
         r#"on 1 init --agent=false; on 2 join --agent=false $(token master)
         test ! -e 1/var/backups
         echo MESOS_BACKUP_DIR= >> 2/etc/mesoraft/master
+        stop 1 master; stop 2 master
         ln -sf $CURRENT bin/mesoraft
-        for n in 2 1; do stop $n master; start $n master; eventually mesoraft tokens list; done
+        start 1 master; start 2 master
         eventually mesoraft snapshot inspect '1/var/backups/mesoraft/*Z.snapshot'
         test ! -e 2/var/backups"#,
     ])

@@ -46,7 +46,7 @@ fn run(parts: &[&str]) -> Result<()> {
 }
 
 /// Runs 0.6.0 until [`UPGRADE`].
-fn previous_release() -> Result<String> {
+fn release_0_6() -> Result<String> {
     Ok(format!("ln -sf {} bin/mesoraft", binary_of_0_6()?.display()))
 }
 
@@ -63,10 +63,10 @@ fn copies_from_before_an_adoption_survive_three_rotations() -> Result<()> {
 }
 
 #[test]
-#[ignore = "needs Go, Java and the previous release"]
-fn copies_from_a_cluster_of_the_previous_release_survive_three_rotations() -> Result<()> {
+#[ignore = "needs Go, Java and the binary of 0.6.0"]
+fn copies_from_a_cluster_of_0_6_0_survive_three_rotations() -> Result<()> {
     run(&[
-        &previous_release()?,
+        &release_0_6()?,
         "on 1 init --agent=false",
         HOLDERS,
         "copy oldest; rotate 1",
@@ -76,10 +76,10 @@ fn copies_from_a_cluster_of_the_previous_release_survive_three_rotations() -> Re
 }
 
 #[test]
-#[ignore = "needs Go, Java and the previous release"]
+#[ignore = "needs Go, Java and the binary of 0.6.0"]
 fn an_adoption_replaces_a_root_that_allows_no_intermediate() -> Result<()> {
     run(&[
-        &previous_release()?,
+        &release_0_6()?,
         BY_HAND,
         "cp pki/ca.pem limited; eventually as pki status",
         UPGRADE,
@@ -91,10 +91,10 @@ fn an_adoption_replaces_a_root_that_allows_no_intermediate() -> Result<()> {
 }
 
 #[test]
-#[ignore = "needs Go, Java and the previous release"]
-fn after_an_adoption_by_the_previous_release_only_go_needs_a_new_copy() -> Result<()> {
+#[ignore = "needs Go, Java and the binary of 0.6.0"]
+fn after_an_adoption_by_0_6_0_only_go_needs_a_new_copy() -> Result<()> {
     run(&[
-        &previous_release()?,
+        &release_0_6()?,
         BY_HAND,
         ADOPT,
         HOLDERS,

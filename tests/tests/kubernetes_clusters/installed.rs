@@ -9,7 +9,7 @@ use cluster_tests::http;
 use cluster_tests::kube::fleet::{eventually, eventually_says, items, text};
 use cluster_tests::kube::managed::Servers;
 use cluster_tests::kube::{Api, kubectl_program};
-use cluster_tests::releases::binary_of_0_6;
+use cluster_tests::releases::previous_binary;
 use serde_json::json;
 
 use crate::kubernetes_nodes::deployment;
@@ -188,9 +188,9 @@ fn machines_that_have_left_are_locked_out_and_a_rebuild_loses_no_write() -> Resu
 
 #[test]
 #[ignore = "long: cargo xtask soak; needs root, containerd and Kubernetes"]
-fn soak_upgraded_managers_lock_out_a_machine_that_0_6_0_has_revoked() -> Result<()> {
+fn soak_upgraded_managers_lock_out_a_machine_that_the_previous_release_has_revoked() -> Result<()> {
     let mut servers = Servers::start()?;
-    let current = std::mem::replace(&mut servers.package, binary_of_0_6()?);
+    let current = std::mem::replace(&mut servers.package, previous_binary()?);
     servers.install(&[1], "--agent=false", &[2])?;
     let api = servers.create(1, "prod", "--members=1")?;
     servers.add(3)?;

@@ -6,7 +6,6 @@ use cluster_tests::http;
 use cluster_tests::kube::Api;
 use cluster_tests::kube::fleet::{eventually, eventually_says, items, text};
 use cluster_tests::kube::managed::{Fleet, OLDER_VERSIONS, Servers};
-use cluster_tests::releases::binary_of_0_5;
 use serde_json::json;
 
 use crate::kubernetes_clusters::installed::{
@@ -220,25 +219,4 @@ fn soak_each_remedy_for_limits_works() -> Result<()> {
         api.kubectl(&["create", "secret", "generic", "after"])
     })?;
     servers.passed()
-}
-
-#[test]
-#[ignore = "long: cargo xtask soak; needs root, Go and containerd"]
-fn soak_a_member_of_0_5_0_is_rebuilt_at_its_new_address() -> Result<()> {
-    let executor = binary_of_0_5()?.display().to_string();
-    let mut fleet = Fleet::start_with(1, 1, |fleet| fleet.managers[0].set_flag("executor", &executor))?;
-    let api = fleet.create("prod", &format!("--members=1 --version={}", OLDER_VERSIONS[1]))?;
-    api.kubectl(&["create", "secret", "generic", "kept"])?;
-    // This executor ignores the write-ahead log; recovery.md states that limit.
-    let volumes = fleet.machines[0].work_dir.join("volumes");
-    let search = format!("grep -rq --include=db secrets/default/kept {}", volumes.display());
-    eventually("etcd has flushed the write", || fleet.machines[0].run(&search))?;
-
-    fleet.machines[0].power_off()?;
-    fleet.machines[0].set_ip("10.213.0.21");
-    fleet.machines[0].power_on()?;
-    eventually_says("10.213.0.21", || Ok(fleet.status("prod")?.to_string()))?;
-    eventually("the rebuild is accepted", || operate(&fleet, "rebuild prod --yes"))?;
-    eventually_says("secret/kept", || api.kubectl(&["get", "secrets", "-o", "name"]))?;
-    fleet.passed()
 }

@@ -99,9 +99,9 @@ fn soak_all_data_survives_a_power_cut_and_masters_from_before_a_rotation_and_an_
 
 #[test]
 #[ignore = "long: cargo xtask soak; needs root, Go and containerd"]
-fn soak_a_cluster_of_0_5_0_is_taken_over_without_a_restart_of_its_pods() -> Result<()> {
+fn soak_a_cluster_of_the_previous_release_is_taken_over_without_a_restart_of_its_pods() -> Result<()> {
     let mut fleet = Fleet::start(1, 1)?;
-    fleet.install_managers(&cluster_tests::releases::binary_of_0_5()?)?;
+    fleet.install_managers(&cluster_tests::releases::previous_binary()?)?;
     let api = fleet.create("prod", &format!("--members=1 --version={}", OLDER_VERSIONS[1]))?;
     api.kubectl(&["create", "secret", "generic", "kept"])?;
     api.apply(&deployment("web", 1, "24Mi"))?;

@@ -63,8 +63,12 @@ fn check_names_everything_that_a_machine_lacks() -> Result<()> {
 fn settings_that_cannot_work_are_refused() -> Result<()> {
     network::enter_own("192.0.2.1")?;
     for (flags, sentence) in [
-        ("--nodes=kubelets", "needs --bootstrap_kubeconfig"),
-        ("--attributes=pool:web", "--attributes needs --nodes=kubelets"),
+        ("--name=k", "needs --bootstrap_kubeconfig"),
+        ("--name=k", "needs --nodes=tasks"),
+        (
+            "--nodes=tasks --attributes=pool:web",
+            "--attributes needs --nodes=kubelets",
+        ),
         ("--nodes=kubelets --attributes=web", "expected name:value"),
         ("--nodes=kubelets --container_memory=64", "without a unit means bytes"),
         (
@@ -81,7 +85,7 @@ fn settings_that_cannot_work_are_refused() -> Result<()> {
 /// On a fleet of one machine.
 pub(crate) fn a_node_says_what_is_wrong(fleet: &Fleet) -> Result<()> {
     let other_kind = refusal(mesoraft(&format!(
-        "kubernetes --kubeconfig={}",
+        "kubernetes --nodes=tasks --kubeconfig={}",
         fleet.api.kubeconfig().display()
     )))?;
     ensure!(other_kind.contains("was started with --nodes=kubelets"), "{other_kind}");

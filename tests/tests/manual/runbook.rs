@@ -10,7 +10,7 @@ use super::{anchors, helps, mistakes, root};
 
 const PAGE: &str = "docs/operating/troubleshooting.md";
 const KUBERNETES: &str = "docs/kubernetes/troubleshooting.md";
-const PRODUCT: [&str; 7] = [
+const PRODUCT: [&str; 8] = [
     "agent",
     "cli",
     "client",
@@ -18,6 +18,7 @@ const PRODUCT: [&str; 7] = [
     "lib",
     "master",
     "replicated-log",
+    "zookeeper",
 ];
 
 /// The text below each heading of the third level, by its path and anchor.
@@ -55,16 +56,12 @@ fn complete<'a>(entries: &'a BTreeMap<String, String>, reference: &str) -> Resul
 
 /// The references that `status` can print. The compiler demands one of them for each finding.
 fn references() -> Result<Vec<String>> {
-    let source = fs::read_to_string(root().join("master/server/src/health/topic.rs"))?;
-    let (_, topics) = source.split_once("\ntopics! {").context("no topics")?;
-    let (topics, _) = topics.split_once("\n}").context("the topics have no end")?;
-    let references = Vec::from_iter(
-        topics
-            .split('"')
-            .skip(1)
-            .step_by(2)
-            .map(|anchor| format!("{PAGE}#{anchor}")),
-    );
+    let source = fs::read_to_string(root().join("master/server/src/health/kind.rs"))?;
+    let anchors = source
+        .split("(topic = \"")
+        .skip(1)
+        .filter_map(|rest| rest.split('"').next());
+    let references = Vec::from_iter(anchors.map(|anchor| format!("{PAGE}#{anchor}")));
     ensure!(source.contains(PAGE) && references.len() > 30, "{references:?}");
     Ok(references)
 }

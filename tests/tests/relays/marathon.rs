@@ -11,8 +11,8 @@ use cluster_tests::master;
 use cluster_tests::node::Node;
 use cluster_tests::relay::{self, Fault, LEARNER};
 use cluster_tests::wait::{wait_for, wait_until};
+use local_cluster::ports::free_port;
 use serde_json::{Value, json};
-use test_ports::free_port;
 
 use super::secured_cluster;
 

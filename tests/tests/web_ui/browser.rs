@@ -38,7 +38,7 @@ pub(crate) struct Browser {
 
 impl Browser {
     pub(crate) fn start(cluster: &Cluster) -> Result<Browser> {
-        let (port, folder) = (test_ports::free_port(), cluster.folder());
+        let (port, folder) = (local_cluster::ports::free_port(), cluster.folder());
         let mut driver = Node::new(
             "chromedriver",
             "chromedriver",

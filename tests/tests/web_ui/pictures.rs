@@ -10,7 +10,7 @@ use crate::web_ui::browser::Browser;
 
 const IN_THE_MANUAL: [&str; 3] = ["overview.png", "task.png", "why-not.png"];
 /// What decides how pages look.
-const SOURCES: [&str; 2] = ["master/ui/assets", "master/ui/src/html"];
+const SOURCES: [&str; 2] = ["master/pages/assets", "master/pages/src/html"];
 
 fn folder() -> PathBuf {
     Path::new(env!("CARGO_TARGET_TMPDIR")).join("pictures")

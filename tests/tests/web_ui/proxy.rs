@@ -57,7 +57,7 @@ fn links_updates_logs_and_actions_stay_under_the_prefix_through_a_failover() -> 
     let mut cluster = Cluster::builder().agents(1).start()?;
     let (leader, port, feed) = (
         cluster.wait_for_leader()?,
-        test_ports::free_port(),
+        local_cluster::ports::free_port(),
         cluster.folder().join("feed"),
     );
     let mut nginx = start_nginx(&cluster, port, cluster.port((leader + 1) % 3))?;

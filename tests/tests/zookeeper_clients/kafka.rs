@@ -7,7 +7,7 @@ use cluster_tests::cluster::{Cluster, PATIENCE};
 use cluster_tests::node::Node;
 use cluster_tests::wait::{wait_for, wait_until};
 use cluster_tests::zookeeper::{self, Fault, SMALL_JVM, Session, Stat};
-use test_ports::free_port;
+use local_cluster::ports::free_port;
 
 /// Starts the broker and waits until it serves.
 fn start(broker: &mut Node) -> Result<()> {

@@ -7,7 +7,7 @@ use anyhow::{Context, Result};
 
 use crate::programs;
 
-/// Chooses the defect; see `lib/failpoints`.
+/// Chooses the defect; see `lib/planted`.
 const VARIABLE: &str = "MESORAFT_PLANTED_BUG";
 /// Longest time of one test; each takes less than a second.
 const LIMIT: Duration = Duration::from_secs(60);
@@ -26,12 +26,12 @@ const BUGS: &[(&str, &str, &str)] = &[
     ),
     (
         "zk-resend-applied",
-        "lib/zookeeper-tree",
+        "zookeeper/tree",
         "tests::a_batch_is_applied_once_and_only_after_its_predecessor",
     ),
     (
         "zk-local-sync",
-        "lib/zookeeper",
+        "zookeeper/server",
         "store::tests::a_sync_waits_for_the_log",
     ),
     (

@@ -7,7 +7,7 @@ use anyhow::Result;
 
 use crate::clients::{apache, node, singularity, toil, zookeeper};
 use crate::packages::{self, Need};
-use crate::revision::{PREVIOUS, RELEASE_0_5, RELEASE_0_6};
+use crate::revision::{PREVIOUS, RELEASE_0_6};
 use crate::{clients, kube, mesos_go};
 
 /// Prefixes of test names. One that starts with `!` is an exception.
@@ -43,32 +43,26 @@ const PROGRAMS: &[(&str, Install, Tests)] = &[
         || PREVIOUS.binary(),
         &[
             "upgrade::previous::",
+            "upgrade::floor::",
             "histories::",
             "identities::",
             "procedures::masters::",
             "cluster::chaos::a_secured_cluster_of_two_",
         ],
     ),
-    (RELEASE_0_6.variable, || RELEASE_0_6.binary(), &["identities::"]),
-    (
-        RELEASE_0_5.variable,
-        || RELEASE_0_5.binary(),
-        &[
-            "cluster::agent_identity::",
-            "cluster::interrupted_restore::",
-            "identities::",
-        ],
-    ),
     // After the smaller build, which it replaces.
     (
-        RELEASE_0_5.variable,
-        || RELEASE_0_5.binary_with_kubernetes(),
-        &["kubernetes_clusters::runbook::", "kubernetes_clusters::worst_day::"],
+        PREVIOUS.variable,
+        || PREVIOUS.binary_with_kubernetes(),
+        &[
+            "kubernetes_clusters::installed::soak_",
+            "kubernetes_clusters::worst_day::",
+        ],
     ),
     (
         RELEASE_0_6.variable,
-        || RELEASE_0_6.binary_with_kubernetes(),
-        &["kubernetes_clusters::installed::soak_"],
+        || RELEASE_0_6.binary(),
+        &["identities::", "upgrade::floor::"],
     ),
     (
         "MESORAFT_NODE_MODULES",

@@ -24,18 +24,11 @@ pub(crate) const PREVIOUS: Release = Release {
     directory: "previous",
 };
 
-/// The last one whose installations have no backups, and whose identities follow from their TLS keys.
+/// It writes the data that cannot be a sample, because that has private keys and certificates that expire.
 pub(crate) const RELEASE_0_6: Release = Release {
     commit: "e640d85",
     variable: "MESORAFT_0_6_BIN",
     directory: "0.6.0",
-};
-
-/// The last one without identities, records of an agent's machine, and etcd members that can move.
-pub(crate) const RELEASE_0_5: Release = Release {
-    commit: "13fa515",
-    variable: "MESORAFT_0_5_BIN",
-    directory: "0.5.0",
 };
 
 /// The full hash.

@@ -29,7 +29,7 @@ where
 {
     let mut command = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
     command.args(arguments).current_dir(root());
-    // `cargo run` has told us of our own package. ring watches these variables, and all that depends on it would be compiled anew
+    // `cargo run` has told us of our own package. A build script may watch these variables, and its dependents would be compiled anew
     // after each cargo command that is typed by hand.
     for (name, _) in std::env::vars_os() {
         let text = name.to_string_lossy();

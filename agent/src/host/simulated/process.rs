@@ -26,7 +26,6 @@ pub(super) struct Supervisor {
 
 /// What a process was started with.
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub struct Command {
     /// The shell text or program.
     pub value: String,

@@ -6,9 +6,8 @@ use std::collections::BTreeSet;
 use std::rc::Rc;
 
 use anyhow::Result;
-use chaos::fault::AnyFault;
+use chaos::fault::FaultKind;
 use chaos::lifecycle::{Fleet, Script};
-use chaos::partial::Kind;
 use chaos::workload::OPERATED_HOSTS;
 use client::{CallOutcome, Notice, Scheduler, SchedulerConfig};
 use proto::ext::resource::scalar;
@@ -19,7 +18,6 @@ use tokio::time::sleep;
 
 use super::{LAUNCHES_CONTINUE, TASKS_SURVIVE};
 use crate::cluster::{HTTP_PORT, RAFT_PORT, master_list, millis};
-use crate::excuses::REPEATED_ID;
 use crate::lifecycle::{AGENT_PORT, AgentMachine};
 use crate::network::HostId;
 use crate::plan::RealAgents;
@@ -180,12 +178,7 @@ impl Run {
         let Some((canary, deadline)) = self.checks.canary.as_ref().zip(now_micros().checked_sub(LAUNCH_WITHIN)) else {
             return;
         };
-        let is_filter = |kind| {
-            matches!(
-                kind,
-                AnyFault::Partial(Kind::OneWay | Kind::OnePort | Kind::LargePackets)
-            )
-        };
+        let is_filter = |kind| matches!(kind, FaultKind::OneWay | FaultKind::OnePort | FaultKind::LargePackets);
         // The framework may not have learned of a master that has just joined.
         let known = Vec::from_iter(
             self.plan
@@ -226,15 +219,7 @@ impl Run {
         }
         let killed = self.agents.machines.iter().find(|agent| !has_service(agent));
         let killed = killed.map(|agent| format!("the service on {} was killed", self.net.name(agent.host)));
-        let mut ended = seen.borrow().ended.clone();
-        // Another framework that was given its id takes it over.
-        let may_share_id = !self.has_unique_ids() && self.oracle.excuses.first_rollback().is_some();
-        if ended
-            .take_if(|it| may_share_id && it.contains("Framework failed over"))
-            .is_some()
-        {
-            self.oracle.excuses.note(REPEATED_ID, TASKS_SURVIVE);
-        }
+        let ended = seen.borrow().ended.clone();
         let removed = ended.map(|reason| format!("the framework has ended: {reason}"));
         self.verdict_if(self.recorder.progress().faults > 0, TASKS_SURVIVE, killed.or(removed));
         Ok(())

@@ -3,14 +3,10 @@
 use std::collections::BTreeMap;
 
 use chaos::history::{Call, History, Operation, Record, Seen, Sight};
-use master_core::version::SUPPORTED;
 
 use super::{IDS_UNIQUE, RESTORE_FINAL, RESTORE_WHOLE};
-use crate::excuses::{REPEATED_ID, RESTORE, SECOND_CLUSTER};
+use crate::excuses::{RESTORE, SECOND_CLUSTER};
 use crate::run::Run;
-
-/// The cluster version that the guarantee assumes.
-const UNIQUE_IDS_SINCE: u32 = 20;
 
 impl Run {
     /// Ends the excuse of a restore once its cluster serves.
@@ -55,12 +51,7 @@ impl Run {
         }
     }
 
-    pub(super) fn has_unique_ids(&self) -> bool {
-        SUPPORTED - u32::from(self.plan.topology.is_outdated) >= UNIQUE_IDS_SINCE
-    }
-
-    /// An earlier cluster version may give an id again. The checkers would then mix up its two owners.
-    pub(crate) fn check_ids(&mut self, history: &mut History) {
+    pub(crate) fn check_ids(&mut self, history: &History) {
         let (mut lines, mut last_at, mut repeated) = (BTreeMap::new(), 0, None);
         for (line, record) in (1..).zip(&history.records) {
             let (id, at) = match record {
@@ -82,15 +73,10 @@ impl Run {
             let Some(id) = id else { continue };
             last_at = last_at.max(at);
             if let Some(first) = lines.insert(id, line) {
-                repeated.get_or_insert((at, format!("the id {id} was given twice (lines {first} and {line})")));
+                repeated.get_or_insert(format!("the id {id} was given twice (lines {first} and {line})"));
             }
         }
         let follows_rollback = self.oracle.excuses.first_rollback().is_some_and(|at| at < last_at);
-        if self.has_unique_ids() {
-            self.verdict_if(follows_rollback, IDS_UNIQUE, repeated.map(|(_, what)| what));
-        } else if let Some((at, _)) = repeated.filter(|_| follows_rollback) {
-            self.oracle.excuses.roll_back(REPEATED_ID, at, at);
-            history.records.extend(self.oracle.excuses.rollbacks().last());
-        }
+        self.verdict_if(follows_rollback, IDS_UNIQUE, repeated);
     }
 }

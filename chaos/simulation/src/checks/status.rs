@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use anyhow::Result;
-use cluster_status::Report;
+use cli_status::Report;
 use tokio::sync::oneshot;
 
 use super::ledger::served_by;
@@ -48,7 +48,7 @@ impl Run {
     /// The command, with the addresses of all masters.
     pub(crate) fn status(&self) -> Result<impl Future<Output = Report> + use<>> {
         let (masters, seams) = (master_list(self.known_masters())?, self.observer_seams.clone());
-        Ok(async move { cluster_status::look(&masters, &seams).await })
+        Ok(async move { cli_status::look(&masters, &seams).await })
     }
 
     fn inquire(&mut self) -> Result<()> {

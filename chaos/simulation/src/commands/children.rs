@@ -6,8 +6,8 @@ use std::thread;
 use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow};
-use chaos::fault::AnyFault;
-use planted::Defect;
+use chaos::fault::FaultKind;
+use planted::Bug;
 
 use super::VIOLATED;
 use crate::alone::report_of_aborted;
@@ -37,8 +37,8 @@ pub(super) fn wall_seconds() -> Result<f64> {
 pub(super) struct Child {
     pub(super) seed: u64,
     pub(super) masters: Option<u8>,
-    pub(super) faults: Vec<AnyFault>,
-    pub(super) planted: Option<Defect>,
+    pub(super) faults: Vec<FaultKind>,
+    pub(super) planted: Option<Bug>,
     pub(super) only: Option<Vec<u64>>,
     /// The only checks whose violations count; all if empty.
     pub(super) checks: &'static [&'static str],

@@ -5,8 +5,8 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::Result;
-use chaos::fault::AnyFault;
-use planted::Defect;
+use chaos::fault::FaultKind;
+use planted::Bug;
 
 use super::children::{Child, Outcome, Pool, wall_seconds};
 use super::summary::Book;
@@ -42,10 +42,10 @@ pub(crate) struct Arguments {
     masters: Option<u8>,
     /// Kinds of faults to draw from; all by default
     #[arg(long, value_delimiter = ',')]
-    faults: Vec<AnyFault>,
+    faults: Vec<FaultKind>,
     /// A planted bug
     #[arg(long)]
-    planted: Option<Defect>,
+    planted: Option<Bug>,
     /// Then runs suitable seeds for each guarantee that none has exercised
     #[arg(long, conflicts_with_all = ["masters", "faults", "planted"])]
     exercise_all: bool,

@@ -1,8 +1,8 @@
 //! `simulate planted`: the test of the tests. Seeds of each planted bug until one finds it.
 
 use anyhow::Result;
-use chaos::fault::{AnyFault, FaultKind};
-use planted::{Defect, OperationBug, RepairBug};
+use chaos::fault::FaultKind;
+use planted::Bug;
 
 use super::children::{Child, Outcome, Pool, wall_seconds};
 use super::{HARNESS, HELD, VIOLATED};
@@ -13,7 +13,7 @@ use crate::plan::{Plan, Tempo, kinds_or_all};
 #[derive(Debug, clap::Args)]
 pub(crate) struct Arguments {
     /// Bugs; all by default
-    names: Vec<Defect>,
+    names: Vec<Bug>,
     /// Seeds after which a bug counts as not found
     #[arg(long, default_value_t = 200)]
     seeds_max: u64,
@@ -22,7 +22,7 @@ pub(crate) struct Arguments {
     seed: u64,
     /// Kinds of faults to draw from; by default those of the bug's guarantee, or all
     #[arg(long, value_delimiter = ',')]
-    faults: Vec<AnyFault>,
+    faults: Vec<FaultKind>,
     /// Seeds at once; as many as there are cores by default
     #[arg(long)]
     jobs: Option<usize>,
@@ -49,7 +49,7 @@ pub(super) fn main(arguments: &Arguments) -> u8 {
 
 fn planted(arguments: &Arguments) -> Result<u8> {
     let bugs = match arguments.names.is_empty() {
-        true => Defect::all().collect(),
+        true => Bug::ALL.to_vec(),
         false => arguments.names.clone(),
     };
     println!("| planted bug | found by | seeds | first seed | wall seconds |\n| --- | --- | --- | --- | --- |");
@@ -84,7 +84,7 @@ fn planted(arguments: &Arguments) -> Result<u8> {
 }
 
 /// Runs seeds until one shows the bug.
-fn find(arguments: &Arguments, bug: Defect, guarantee: Option<&Guarantee>) -> Result<Option<Found>> {
+fn find(arguments: &Arguments, bug: Bug, guarantee: Option<&Guarantee>) -> Result<Option<Found>> {
     let mut pool = Pool::new(arguments.jobs)?;
     let faults = guarantee
         .filter(|_| arguments.faults.is_empty())
@@ -96,25 +96,27 @@ fn find(arguments: &Arguments, bug: Defect, guarantee: Option<&Guarantee>) -> Re
         let (is_replicated, has_load) = (plan.topology.voters > 1, !plan.workloads.is_empty());
         match bug {
             _ if let Some(guarantee) = guarantee => (guarantee.suits)(&plan),
-            Defect::Agent(_) => plan.operations().is_some() && !plan.is_long() && !has_load && !is_replicated,
-            Defect::Partial(planted::PartialBug::SmallProbes) => plan
+            _ if bug.name().starts_with("agent-") => {
+                plan.operations().is_some() && !plan.is_long() && !has_load && !is_replicated
+            }
+            Bug::PartialSmallProbes => plan
                 .trial()
-                .is_some_and(|it| it.kinds.contains(&chaos::partial::Kind::LargePackets)),
-            Defect::Partial(_) => plan.trial().is_some(),
+                .is_some_and(|it| it.kinds.contains(&FaultKind::LargePackets)),
+            _ if bug.name().starts_with("partial-") => plan.trial().is_some(),
             _ if plan.topology.agents > 0 => false,
             // The same master has to be damaged four times.
-            Defect::Repair(RepairBug::LimitsRestarts) => !has_load && plan.topology.members() == 1,
-            Defect::Operation(OperationBug::LearnerNeedsJoin) => {
+            Bug::RepairLimitsRestarts => !has_load && plan.topology.members() == 1,
+            Bug::LearnerNeedsJoin => {
                 !has_load && plan.topology.members() > plan.topology.voters && wipes_after_replacement(&plan)
             }
             _ if !is_replicated => false,
-            Defect::Repair(_) => !has_load,
+            _ if bug.name().starts_with("repair-") => !has_load,
             // Clients follow a restore only after 10 s.
-            Defect::Operation(OperationBug::ClientReturns) => has_load && plan.tempo == Tempo::Lasting,
+            Bug::ClientLeavesRestore => has_load && plan.tempo == Tempo::Lasting,
             _ if plan.is_long() => false,
-            Defect::Zk(_) => !plan.zk_workloads.is_empty(),
+            _ if bug.name().starts_with("zk-") => !plan.zk_workloads.is_empty(),
             // Every second agent has the rules of Apache Mesos.
-            Defect::UnfencedOperation => {
+            Bug::UnfencedOperation => {
                 plan.hollow_agents > 1 && plan.workloads.contains(&chaos::workload::Workload::Reservations)
             }
             _ => has_load,
@@ -165,5 +167,5 @@ fn find(arguments: &Arguments, bug: Defect, guarantee: Option<&Guarantee>) -> Re
 /// Whether a directory is emptied when all masters in its `--join` may have left.
 fn wipes_after_replacement(plan: &Plan) -> bool {
     let kinds = Vec::from_iter(plan.faults.iter().map(|fault| fault.kind));
-    plan.tempo == Tempo::Lasting && kinds == [AnyFault::ReplaceAllMasters, AnyFault::Basic(FaultKind::Wipe)]
+    plan.tempo == Tempo::Lasting && kinds == [FaultKind::ReplaceAllMasters, FaultKind::Wipe]
 }

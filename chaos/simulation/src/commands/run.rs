@@ -3,8 +3,8 @@
 use std::path::PathBuf;
 
 use anyhow::{Context, Result};
-use chaos::fault::AnyFault;
-use planted::Defect;
+use chaos::fault::FaultKind;
+use planted::Bug;
 use tracing_subscriber::fmt::format::Writer;
 use tracing_subscriber::fmt::time::FormatTime;
 
@@ -25,10 +25,10 @@ pub(crate) struct Arguments {
     masters: Option<u8>,
     /// A planted bug
     #[arg(long)]
-    planted: Option<Defect>,
+    planted: Option<Bug>,
     /// Kinds of faults to draw from; all by default
     #[arg(long, value_delimiter = ',')]
-    faults: Vec<AnyFault>,
+    faults: Vec<FaultKind>,
     /// Numbers of the only faults to inject
     #[arg(long, value_delimiter = ',', num_args = 0..)]
     only_faults: Option<Vec<u64>>,

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use anyhow::Result;
 use chaos::conditions::Conditions;
-use chaos::fault::{AnyFault, FaultKind, PartialPartition};
+use chaos::fault::{FaultKind, PartialPartition};
 use chaos::lifecycle::Operation;
 use replicated_log::Control;
 
@@ -34,20 +34,20 @@ impl Run {
     /// `None` when there is nothing to do it to.
     pub(super) fn begin(&mut self, fault: &Fault, victim: HostId, random: &mut Random) -> Result<Option<Begun>> {
         Ok(Some(match fault.kind {
-            AnyFault::Basic(kind) => return self.begin_basic(kind, fault, victim, random),
-            AnyFault::Partial(kind) => {
+            kind if kind.is_basic() => return self.begin_basic(fault, victim, random),
+            kind if kind.is_partial() => {
                 let partial = self.draw_partial(kind, random);
                 let targets = self.set_partial(fault.number, partial, true);
                 (targets, partial.to_string(), vec![Undo::Partial(fault.number, partial)])
             }
-            AnyFault::HostOutage => self.cut_power(fault, vec![victim], random),
-            AnyFault::IsolatedMasters => {
+            FaultKind::HostOutage => self.cut_power(fault, vec![victim], random),
+            FaultKind::IsolatedMasters => {
                 let machines = Vec::from_iter(self.hosts.machines.clone());
                 let (_, _, undo) = self.cut(Vec::new(), pairs(&machines, &self.hosts.users()));
                 (self.hosts.users(), String::new(), undo)
             }
-            AnyFault::DamagedEntries => on_each(self.damage_entries(victim, random), Undo::Start),
-            AnyFault::LatentDamage => {
+            FaultKind::DamagedEntries => on_each(self.damage_entries(victim, random), Undo::Start),
+            FaultKind::LatentDamage => {
                 self.wear_out(fault, victim);
                 (
                     vec![victim],
@@ -55,8 +55,8 @@ impl Run {
                     vec![Undo::Scrub(victim)],
                 )
             }
-            AnyFault::FlippedMemory => return Ok(self.flip_memory(victim, random)?.then(|| at_once(victim))),
-            AnyFault::HoldVersion => {
+            FaultKind::FlippedMemory => return Ok(self.flip_memory(victim, random)?.then(|| at_once(victim))),
+            FaultKind::HoldVersion => {
                 self.control(Control::HoldVersion)?;
                 (
                     vec![self.hosts.observer],
@@ -64,33 +64,33 @@ impl Run {
                     vec![Undo::Control(Control::ReleaseVersion)],
                 )
             }
-            AnyFault::PauseAutopilot => {
+            FaultKind::PauseAutopilot => {
                 self.control(Control::Pause)?;
                 (Vec::new(), String::new(), vec![Undo::Control(Control::Resume)])
             }
-            AnyFault::ReplaceAllMasters => return Ok(self.replace_all().map(|old| (old, String::new(), Vec::new()))),
+            FaultKind::ReplaceAllMasters => return Ok(self.replace_all().map(|old| (old, String::new(), Vec::new()))),
             // That operator restores by itself, and its checks have to know.
-            AnyFault::Restore if self.plan.operations().is_some() => return Ok(None),
-            AnyFault::Restore => {
+            FaultKind::Restore if self.plan.operations().is_some() => return Ok(None),
+            FaultKind::Restore => {
                 self.back_up()?;
                 (Vec::new(), String::new(), vec![Undo::Restore(random.percent(40))])
             }
-            AnyFault::UnmountedVolume => return Ok(self.unmount(victim)?.then(|| on_each(vec![victim], Undo::Mount))),
-            AnyFault::OldImage if self.roll_back_followers(fault)? => return Ok(None),
-            AnyFault::OldImage => {
+            FaultKind::UnmountedVolume => return Ok(self.unmount(victim)?.then(|| on_each(vec![victim], Undo::Mount))),
+            FaultKind::OldImage if self.roll_back_followers(fault)? => return Ok(None),
+            FaultKind::OldImage => {
                 return Ok(self
                     .roll_back(victim, random)
                     .then(|| on_each(vec![victim], Undo::Start)));
             }
-            AnyFault::ForgottenProcess if random.percent(50) && self.restore_during_outage(victim)? => {
+            FaultKind::ForgottenProcess if random.percent(50) && self.restore_during_outage(victim)? => {
                 (vec![victim], "in an outage".to_owned(), vec![Undo::ReturnOldMasters])
             }
-            AnyFault::ForgottenProcess => {
+            FaultKind::ForgottenProcess => {
                 return Ok(self
                     .forget_process(victim, random)?
                     .then(|| on_each(vec![victim], Undo::StopForgotten)));
             }
-            AnyFault::OutdatedFlags => (
+            FaultKind::OutdatedFlags => (
                 vec![victim],
                 self.start_with_outdated_flags(victim, random)?,
                 vec![Undo::Flags(victim)],
@@ -103,15 +103,9 @@ impl Run {
         clippy::too_many_lines,
         reason = "one arm for each kind of fault; splitting it would hide that none is left out"
     )]
-    fn begin_basic(
-        &mut self,
-        kind: FaultKind,
-        fault: &Fault,
-        victim: HostId,
-        random: &mut Random,
-    ) -> Result<Option<Begun>> {
+    fn begin_basic(&mut self, fault: &Fault, victim: HostId, random: &mut Random) -> Result<Option<Begun>> {
         let members = self.running();
-        Ok(Some(match kind {
+        Ok(Some(match fault.kind {
             FaultKind::Kill => {
                 self.kill(victim);
                 on_each(vec![victim], Undo::Start)
@@ -277,6 +271,7 @@ impl Run {
             }
             FaultKind::DiskSlow => self.slow_disks(fault, victim, random),
             FaultKind::Corrupt => (vec![victim], self.corrupt(victim, random), vec![Undo::Start(victim)]),
+            other => anyhow::bail!("'{other}' is not a basic fault"),
         }))
     }
 

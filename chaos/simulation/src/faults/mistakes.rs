@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use anyhow::Result;
-use chaos::fault::AnyFault;
+use chaos::fault::FaultKind;
 use replicated_log::MemoryStore;
 
 use crate::checks::{Reached, Severity};
@@ -48,7 +48,7 @@ impl Run {
     pub(crate) fn take_image(&mut self, host: HostId) {
         self.note_reached(host);
         let machine = &mut self.machines[host];
-        if self.faults.is_pending(AnyFault::OldImage) && machine.harm.is_none() && machine.status.applied.is_some() {
+        if self.faults.is_pending(FaultKind::OldImage) && machine.harm.is_none() && machine.status.applied.is_some() {
             machine.images.push(machine.image());
         }
     }

@@ -1,7 +1,7 @@
 //! What the manual tells an operator to do about a finding. The operator acts on the product's words, not on the faults.
 
 use anyhow::Result;
-use cluster_status::Report;
+use cli_status::Report;
 
 use super::damage::REPLACED_FILES;
 use crate::checks::REMEDIES_WORK;

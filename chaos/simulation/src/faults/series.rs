@@ -1,7 +1,7 @@
 //! Faults that come together, because they have a common cause. By chance alone, even a long run would rarely meet them.
 
 use anyhow::Result;
-use chaos::fault::{AnyFault, FaultKind};
+use chaos::fault::FaultKind;
 
 use super::UNPLANNED;
 use crate::network::HostId;
@@ -26,10 +26,7 @@ fn draw(fault: &Fault) -> Option<Random> {
 impl Run {
     /// Kills a follower for so many milliseconds before `fault` begins, in some runs whose faults include kills.
     pub(super) fn kill_follower_before(&mut self, fault: &Fault, lasts: u64) -> Result<()> {
-        let (kind, mut random) = (
-            AnyFault::Basic(FaultKind::Kill),
-            random::stream(fault.entropy, "dead-voter"),
-        );
+        let (kind, mut random) = (FaultKind::Kill, random::stream(fault.entropy, "dead-voter"));
         let mut followers = self.intended_voters();
         followers.retain(|host| !self.machines[*host].leads());
         let are_all_up = self.running().len() == self.members().len();
@@ -65,7 +62,7 @@ impl Run {
             return Ok(false);
         };
         let kill = Fault {
-            kind: AnyFault::Basic(FaultKind::Kill),
+            kind: FaultKind::Kill,
             lasts: fault.lasts + ELECTION_MILLIS,
             ..self.faults.unplanned(fault)
         };

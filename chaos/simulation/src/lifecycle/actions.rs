@@ -153,7 +153,6 @@ impl Run {
                 let converted = machine.simulated.store_as_0_3_0();
                 return Some(converted.map_err(|error| FleetError::Defect(error.to_string())));
             }
-            _ => return Some(Err(FleetError::Unsupported)),
         }
         Some(Ok(()))
     }

@@ -93,7 +93,6 @@ impl Fleet for SimulatedFleet {
                 MasterAction::Replace(number) => Action::Replace(number),
                 MasterAction::Backup => return self.backups.clone().save().await,
                 MasterAction::Restore => Action::Restore,
-                _ => return Err(FleetError::Unsupported),
             };
             self.request(action).await
         })

@@ -2,7 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use chaos::partial::{Fault, Kind, Node, SMALL_PACKET_BYTES};
+use chaos::fault::FaultKind;
+use chaos::partial::{Fault, Node, SMALL_PACKET_BYTES};
 
 use super::listener::FIRST_EPHEMERAL_PORT;
 use super::{End, HostId, Net, State};
@@ -32,7 +33,7 @@ impl Firewall {
 
     fn drops(&self, from: Socket, to: Socket) -> bool {
         match self.fault.kind() {
-            Kind::Forgotten | Kind::LargePackets => self.stalled.contains(&(from, to)),
+            FaultKind::Forgotten | FaultKind::LargePackets => self.stalled.contains(&(from, to)),
             _ => self.covers(from, to),
         }
     }
@@ -50,7 +51,7 @@ impl Net {
     pub(crate) fn add_partial(&self, number: u64, fault: Fault, nodes: Vec<Option<Node>>) {
         let (mut state, stalled) = (self.state(), BTreeSet::new());
         let mut firewall = Firewall { fault, nodes, stalled };
-        if fault.kind() == Kind::Forgotten {
+        if fault.kind() == FaultKind::Forgotten {
             let established = state.ends.values().map(End::sockets);
             firewall.stalled = established.filter(|(from, to)| firewall.covers(*from, *to)).collect();
         }
@@ -78,8 +79,9 @@ impl Net {
         let (state, now) = (&mut *self.state(), now_micros());
         for end in state.ends.values_mut() {
             let (own, peer) = end.sockets();
-            let drops =
-                |it: &Firewall| it.drops(own, peer) || (it.fault.kind() != Kind::LargePackets && it.drops(peer, own));
+            let drops = |it: &Firewall| {
+                it.drops(own, peer) || (it.fault.kind() != FaultKind::LargePackets && it.drops(peer, own))
+            };
             let is_cut = [(own.0, peer.0), (peer.0, own.0)]
                 .iter()
                 .any(|link| state.closed.contains_key(link));
@@ -104,7 +106,7 @@ impl State {
     }
 
     /// Whether a host has a fault of this kind.
-    pub(super) fn suffers(&self, host: HostId, kind: Kind) -> bool {
+    pub(super) fn suffers(&self, host: HostId, kind: FaultKind) -> bool {
         let has = |it: &Firewall| it.fault.kind() == kind && it.nodes[host].is_some_and(|node| it.fault.hits(node));
         self.firewalls.values().any(has)
     }
@@ -114,7 +116,10 @@ impl State {
         let (own, peer) = end.sockets();
         end.has_sent = true;
         for firewall in self.firewalls.values_mut() {
-            if firewall.fault.kind() == Kind::LargePackets && bytes > SMALL_PACKET_BYTES && firewall.covers(own, peer) {
+            if firewall.fault.kind() == FaultKind::LargePackets
+                && bytes > SMALL_PACKET_BYTES
+                && firewall.covers(own, peer)
+            {
                 firewall.stalled.insert((own, peer));
             }
         }

@@ -6,7 +6,7 @@ use std::io;
 use std::net::SocketAddr;
 use std::task::{Poll, Waker};
 
-use chaos::partial::Kind;
+use chaos::fault::FaultKind;
 use futures_util::future::BoxFuture;
 use seams::{BoxStream, Listener};
 
@@ -105,7 +105,7 @@ impl Listener for Bound {
     fn accept(&mut self) -> BoxFuture<'_, io::Result<(BoxStream, SocketAddr)>> {
         Box::pin(poll_fn(|context| {
             let mut state = self.net.state();
-            let lacks_descriptors = state.suffers(self.socket.0, Kind::Descriptors);
+            let lacks_descriptors = state.suffers(self.socket.0, FaultKind::Descriptors);
             let backlog = state.listeners.entry(self.socket).or_default();
             if lacks_descriptors && !backlog.waiting.is_empty() {
                 return Poll::Ready(Err(io::Error::from_raw_os_error(EMFILE)));

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicI64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use chaos::partial::Kind;
+use chaos::fault::FaultKind;
 use futures_util::future::BoxFuture;
 use seams::{Blocking, BoxStream, Clock, Entropy, Listener, Network, Seams};
 
@@ -57,7 +57,7 @@ impl HostNetwork {
         let lookup = async move {
             for is_first in [true, false, true, false] {
                 let suffers = |kind| net.state().suffers(me, kind);
-                if !(suffers(Kind::AllNameServers) || (is_first && suffers(Kind::FirstNameServer))) {
+                if !(suffers(FaultKind::AllNameServers) || (is_first && suffers(FaultKind::FirstNameServer))) {
                     return Ok(found);
                 }
                 tokio::time::sleep(NAME_SERVER_TIMEOUT).await;
@@ -80,7 +80,7 @@ impl HostNetwork {
 
 impl Network for HostNetwork {
     fn lacks_descriptors(&self) -> bool {
-        self.net.state().suffers(self.me, Kind::Descriptors)
+        self.net.state().suffers(self.me, FaultKind::Descriptors)
     }
 
     fn listen(&self, address: SocketAddr) -> BoxFuture<'_, io::Result<Box<dyn Listener>>> {

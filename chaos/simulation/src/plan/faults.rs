@@ -2,10 +2,8 @@
 
 use std::fmt::{self, Display, Formatter};
 
-use chaos::fault::AnyFault::{self, Basic, Partial};
 use chaos::fault::FaultKind as K;
-use chaos::partial::Kind;
-use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use serde::{Deserialize, Serialize};
 
 use super::{Plan, RealAgents, Topology};
 use crate::mechanisms::{Mechanism, TRIGGERS};
@@ -23,10 +21,10 @@ const KINDS_MAX: u64 = 6;
 const TRIGGERED_PERCENT: usize = 25;
 
 /// The kinds that were asked for; all if none was. A simulation has no thread that writes the log, and its CPU time is free.
-pub(crate) fn kinds_or_all(asked: &[AnyFault]) -> Vec<AnyFault> {
-    let is_simulated = |kind: &AnyFault| !matches!(kind, Partial(Kind::StalledLog) | AnyFault::Overload);
-    let is_drawn = |kind: &AnyFault| is_simulated(kind) && (asked.is_empty() || asked.contains(kind));
-    AnyFault::all().filter(is_drawn).collect()
+pub(crate) fn kinds_or_all(asked: &[K]) -> Vec<K> {
+    let is_simulated = |kind: &K| !matches!(kind, K::StalledLog | K::Overload);
+    let is_drawn = |kind: &K| is_simulated(kind) && (asked.is_empty() || asked.contains(kind));
+    K::ALL.iter().copied().filter(is_drawn).collect()
 }
 
 /// How the faults of a run are spread over time.
@@ -71,8 +69,7 @@ pub(crate) enum Span {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Fault {
     pub(crate) number: u64,
-    #[serde(serialize_with = "to_name", deserialize_with = "from_name")]
-    pub(crate) kind: AnyFault,
+    pub(crate) kind: K,
     /// When it is due, in milliseconds after the phase began.
     pub(crate) at: u64,
     /// From then on it waits for a step of this mechanism, and usually hits the master that has taken it.
@@ -81,16 +78,6 @@ pub(crate) struct Fault {
     pub(crate) lasts: u64,
     pub(crate) span: Span,
     pub(crate) entropy: u64,
-}
-
-fn to_name<S: Serializer>(kind: &AnyFault, serializer: S) -> Result<S::Ok, S::Error> {
-    serializer.serialize_str(kind.name())
-}
-
-fn from_name<'de, D: Deserializer<'de>>(deserializer: D) -> Result<AnyFault, D::Error> {
-    String::deserialize(deserializer)?
-        .parse()
-        .map_err(serde::de::Error::custom)
 }
 
 impl Display for Fault {
@@ -110,7 +97,7 @@ impl Display for Fault {
 }
 
 /// The faults in the order in which they are due, and the length of their phase in milliseconds.
-pub(super) fn draw(plan: &Plan, allowed: &[AnyFault]) -> (Vec<Fault>, u64) {
+pub(super) fn draw(plan: &Plan, allowed: &[K]) -> (Vec<Fault>, u64) {
     let mut random = random::stream(plan.seed, "faults");
     let kinds = subset(plan, allowed, &mut random);
     let (window, count) = match plan.tempo {
@@ -133,45 +120,23 @@ pub(super) fn draw(plan: &Plan, allowed: &[AnyFault]) -> (Vec<Fault>, u64) {
     (faults, phase)
 }
 
-fn subset(plan: &Plan, allowed: &[AnyFault], random: &mut Random) -> Vec<AnyFault> {
+fn subset(plan: &Plan, allowed: &[K], random: &mut Random) -> Vec<K> {
     if allowed.len() as u64 <= KINDS_MAX || random.percent(20) {
         return allowed.to_vec();
     }
     let mut kinds = Vec::from_iter((0..random.between(1, KINDS_MAX)).map(|_| *random.one_of(allowed)));
     let (topology, has_canary) = (&plan.topology, matches!(plan.real_agents, RealAgents::Canary(_)));
-    let relevant: [(bool, &[AnyFault]); 7] = [
-        (topology.learners > 0, &[Basic(K::AddMember)]),
-        (true, &[Basic(K::Kill), Basic(K::Partition)]),
+    let relevant: [(bool, &[K]); 7] = [
+        (topology.learners > 0, &[K::AddMember]),
+        (true, &[K::Kill, K::Partition]),
         (
             plan.tempo == Tempo::Lasting,
-            &[
-                Basic(K::Delay),
-                Basic(K::DiskSlow),
-                Basic(K::Pause),
-                Basic(K::PartitionOneWay),
-            ],
+            &[K::Delay, K::DiskSlow, K::Pause, K::PartitionOneWay],
         ),
-        (
-            topology.spares > 0,
-            &[AnyFault::HostOutage, AnyFault::HostOutage, Basic(K::Delay)],
-        ),
-        (
-            topology.founders < topology.voters,
-            &[Basic(K::Wipe), AnyFault::OldImage],
-        ),
-        (
-            topology.is_outdated,
-            &[Basic(K::Upgrade), Basic(K::Upgrade), Basic(K::ReplaceMember)],
-        ),
-        (
-            has_canary,
-            &[
-                Partial(Kind::OnePort),
-                Partial(Kind::OnePort),
-                Partial(Kind::OneWay),
-                AnyFault::IsolatedMasters,
-            ],
-        ),
+        (topology.spares > 0, &[K::HostOutage, K::HostOutage, K::Delay]),
+        (topology.founders < topology.voters, &[K::Wipe, K::OldImage]),
+        (topology.is_outdated, &[K::Upgrade, K::Upgrade, K::ReplaceMember]),
+        (has_canary, &[K::OnePort, K::OnePort, K::OneWay, K::IsolatedMasters]),
     ];
     let relevant = relevant
         .into_iter()
@@ -182,13 +147,13 @@ fn subset(plan: &Plan, allowed: &[AnyFault], random: &mut Random) -> Vec<AnyFaul
 }
 
 /// Each fault has a stream of its own, so that leaving one out changes no other.
-fn fault(plan: &Plan, number: u64, kinds: &[AnyFault], window: u64) -> Fault {
+fn fault(plan: &Plan, number: u64, kinds: &[K], window: u64) -> Fault {
     let mut random = random::stream(plan.seed, &format!("fault/{number}"));
     let (kind, has_canary) = (*random.one_of(kinds), matches!(plan.real_agents, RealAgents::Canary(_)));
     let (least, most) = match (plan.tempo, kind, random.between(1, 100)) {
-        (Tempo::Mixed, AnyFault::IsolatedMasters, ..=40) if has_canary => (90_000, 130_000),
-        (Tempo::Mixed, Partial(_), ..=70) if has_canary => (30_000, 45_000),
-        (Tempo::Mixed, AnyFault::HostOutage, ..=70) => (12_000, 40_000),
+        (Tempo::Mixed, K::IsolatedMasters, ..=40) if has_canary => (90_000, 130_000),
+        (Tempo::Mixed, _, ..=70) if has_canary && kind.is_partial() => (30_000, 45_000),
+        (Tempo::Mixed, K::HostOutage, ..=70) => (12_000, 40_000),
         (Tempo::Mixed, _, ..=15) => (ADAPTED, 25_000),
         _ => *random.one_of(&[(20, 200), (200, 1_200), (200, 1_200), (1_200, 4_000)]),
     };
@@ -208,7 +173,7 @@ fn fault(plan: &Plan, number: u64, kinds: &[AnyFault], window: u64) -> Fault {
 }
 
 /// In half of the seeds they are of one kind, as faults with a common cause are.
-fn unattended(plan: &Plan, kinds: &[AnyFault], random: &mut Random) -> (Vec<Fault>, u64) {
+fn unattended(plan: &Plan, kinds: &[K], random: &mut Random) -> (Vec<Fault>, u64) {
     let common = [*random.one_of(kinds)];
     let kinds = if random.percent(50) { &common } else { kinds };
     let fault = |number| {
@@ -225,11 +190,11 @@ fn unattended(plan: &Plan, kinds: &[AnyFault], random: &mut Random) -> (Vec<Faul
 }
 
 /// Conditions from the start, then one or two faults that last.
-fn lasting(kinds: &[AnyFault], allowed: &[AnyFault], random: &mut Random) -> (Vec<Fault>, u64) {
+fn lasting(kinds: &[K], allowed: &[K], random: &mut Random) -> (Vec<Fault>, u64) {
     let conditions = THROUGHOUT
         .into_iter()
-        .filter(|(kind, percent)| allowed.contains(&Basic(*kind)) && random.percent(*percent));
-    let mut drawn = Vec::from_iter(conditions.map(|(kind, _)| (Basic(kind), Span::Throughout, 0, 0)));
+        .filter(|(kind, percent)| allowed.contains(kind) && random.percent(*percent));
+    let mut drawn = Vec::from_iter(conditions.map(|(kind, _)| (kind, Span::Throughout, 0, 0)));
     let mut at = random.between(0, 1_000) + if random.percent(60) { ADAPTED } else { 0 };
     for _ in 0..random.between(1, 2) {
         drawn.push((

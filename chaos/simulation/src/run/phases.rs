@@ -2,9 +2,8 @@
 
 use anyhow::Result;
 use chaos::check::Finding;
-use chaos::fault::AnyFault;
+use chaos::fault::FaultKind;
 use chaos::history::{Coverage, History, Phase, PhaseBegun, Record};
-use chaos::partial::Kind;
 use xxhash_rust::xxh3::Xxh3;
 
 use super::{Report, Run, UNDECIDED};
@@ -111,7 +110,7 @@ impl Run {
     /// Returns whether the cluster has returned to full strength.
     fn recover(&mut self) -> Result<bool> {
         // The bound on the first write includes neither lookups that still wait for a name server, nor repairs.
-        let silences_names = |kind| matches!(kind, AnyFault::Partial(Kind::FirstNameServer | Kind::AllNameServers));
+        let silences_names = |kind| matches!(kind, FaultKind::FirstNameServer | FaultKind::AllNameServers);
         if self.plan.topology.has_names && self.plan.faults.iter().any(|fault| silences_names(fault.kind)) {
             self.run_until(NAME_SERVER_TIMEOUT.as_secs() * SECOND, |_| false)?;
         }
@@ -169,7 +168,7 @@ impl Run {
     /// Lets the checkers judge the history. What they leave undecided is counted: it is no pass.
     fn judge(&mut self, history: &History) {
         let excuses = &mut self.oracle.excuses;
-        if !self.plan.workloads.is_empty() && self.plan.has_fault(AnyFault::FlippedMemory) {
+        if !self.plan.workloads.is_empty() && self.plan.has_fault(FaultKind::FlippedMemory) {
             excuses.note(FLIPPED_BIT, LIVENESS);
         }
         let is_cut_short = excuses.fork().is_some() || (excuses.covers(HISTORY) && !self.plan.workloads.is_empty());
@@ -212,9 +211,9 @@ impl Run {
         for (name, count) in self.counters.all() {
             self.recorder.record(Record::Coverage(Coverage { name, count }));
         }
-        let mut history = self.recorder.finish()?;
+        let history = self.recorder.finish()?;
         if self.oracle.violations.is_empty() {
-            self.check_ids(&mut history);
+            self.check_ids(&history);
             self.judge(&history);
         }
         guarantees::count(&self.counters, &self.oracle.excuses);

@@ -218,7 +218,7 @@ fn a_compare_and_set_is_rejected_exactly_if_the_register_has_another_value() {
         let (call, value) = (story.write("r", "2"), expected.to_owned());
         story.saw(
             "harness",
-            crate::history::note::Note::Expects { call, value }.to_sight(),
+            crate::history::Sight::Note(crate::history::note::Note::Expects { call, value }),
         );
         match is_accepted {
             true => story.ok(call, ""),

@@ -361,7 +361,7 @@ mod tests {
         story.read_task("t", "TASK_RUNNING");
         story.report("a", "t", "TASK_FINISHED", "u2");
         story.read_task("t", "TASK_RUNNING");
-        story.saw("harness", Note::Starved { since: 0 }.to_sight());
+        story.saw("harness", Sight::Note(Note::Starved { since: 0 }));
         story.read_task("t", "TASK_UNREACHABLE");
         story.read_task("t", "TASK_FINISHED");
         story.read_task("t", "");

@@ -14,7 +14,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::check::excuses::{NO_MAJORITY, UNSUPPORTED_CONDITIONS};
 use crate::check::facts::{At, Facts};
 use crate::conditions::Conditions;
-use crate::fault::{AnyFault, FaultKind};
+use crate::fault::FaultKind;
 use crate::history::{FaultRecord, Micros, Phase};
 use crate::probe;
 
@@ -82,29 +82,22 @@ impl Impact {
         if let (_, Some(conditions)) = Conditions::split(&fault.detail) {
             return Some(Impact::Degrades(conditions));
         }
-        let is = |kind: AnyFault| fault.detail.starts_with(kind.name());
         let is_agent = |host: &String| host.starts_with("agent") || host.starts_with("hollow");
         Some(match fault.kind {
-            K::PartitionClients if is(AnyFault::PauseAutopilot) => Impact::PausesAutopilot,
+            K::PauseAutopilot => Impact::PausesAutopilot,
             // It lasts from the backup to the restore, which divides the history.
-            K::PartitionClients if is(AnyFault::Restore) => Impact::Momentary,
-            K::PartitionClients if !fault.targets.is_empty() && fault.targets.iter().all(is_agent) => return None,
-            K::ClockJump | K::ClockSkew | K::AgentKill | K::AgentPause | K::FrameworkKill => return None,
+            K::Restore => Impact::Momentary,
+            kind if kind.cuts_off_clients() && !fault.targets.is_empty() && fault.targets.iter().all(is_agent) => {
+                return None;
+            }
+            K::ClockJump | K::ClockSkew | K::AgentKill | K::AgentPause | K::FrameworkKill | K::Overload => return None,
             K::Reset | K::Duplicate | K::Transfer => Impact::Momentary,
             K::Kill | K::Pause | K::Partition => Impact::Silences,
-            K::KillAll | K::Stop | K::Upgrade | K::DiskLost | K::DiskError => Impact::Stops,
-            K::Wipe | K::Corrupt | K::AddMember | K::RemoveMember | K::ReplaceMember | K::Snapshot => {
-                Impact::Reconfigures
-            }
+            K::KillAll | K::Stop | K::Upgrade | K::HoldVersion | K::DiskLost | K::DiskError => Impact::Stops,
+            K::AddMember | K::RemoveMember | K::Snapshot => Impact::Reconfigures,
+            kind if kind.damages_master() || kind.replaces_member() => Impact::Reconfigures,
             K::DiskFull => Impact::Degrades(Conditions::hung()),
-            K::PartitionClients
-            | K::PartitionOneWay
-            | K::PartitionRing
-            | K::PartitionMajorityRing
-            | K::Delay
-            | K::Loss
-            | K::Reorder
-            | K::DiskSlow => Impact::Unknown,
+            _ => Impact::Unknown,
         })
     }
 }

@@ -204,22 +204,22 @@ fn real_processes_get_slack_and_histories_without_conditions_have_nothing_to_che
 
 #[test]
 fn writes_go_on_after_a_backup_with_a_paused_autopilot_and_when_only_agents_fail() {
-    let during = |detail: &str, targets: &[&str]| {
+    let during = |kind: FaultKind, targets: &[&str]| {
         let mut scene = Scene::new(3);
         scene.story.record(Record::Fault(FaultRecord {
             at: scene.story.now,
             number: 99,
-            kind: FaultKind::PartitionClients,
+            kind,
             targets: targets.iter().map(|it| (*it).to_owned()).collect(),
-            detail: detail.to_owned(),
+            detail: String::new(),
             ended: false,
         }));
         scene
     };
-    during("restore", &[]).settle().allows(NEAR);
-    during("one-way", &["agent-1"]).settle().allows(NEAR);
-    during("one-way", &["master-1"]).requires_nothing();
-    let paused = during("pause-autopilot", &[]);
+    during(FaultKind::Restore, &[]).settle().allows(NEAR);
+    during(FaultKind::OneWay, &["agent-1"]).settle().allows(NEAR);
+    during(FaultKind::OneWay, &["master-1"]).requires_nothing();
+    let paused = during(FaultKind::PauseAutopilot, &[]);
     let limping = paused.clone().begin(FaultKind::DiskSlow, &["a"], Some(slow(0, 500)));
     limping.settle().allows(NEAR + 2_500 * MS);
     let hung = paused.begin(FaultKind::DiskSlow, &["a"], Some(Conditions::hung()));
@@ -232,7 +232,7 @@ fn time_without_cpu_does_not_count_and_makes_a_late_write_inconclusive() {
     let since = scene.story.now;
     scene.story.now += 1_000 * MS;
     let starved = crate::history::note::Note::Starved { since };
-    scene.story.saw("harness", starved.to_sight());
+    scene.story.saw("harness", crate::history::Sight::Note(starved));
     assert!(matches!(scene.after_pause(NEAR - MS), Finding::Undecided { .. }));
     assert_eq!(violated(&scene.after_pause(NEAR + MS)).len(), 1);
 }

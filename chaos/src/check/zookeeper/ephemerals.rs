@@ -46,7 +46,7 @@ fn judge(facts: &Facts<'_>) -> Finding {
         at,
         session,
         what,
-    } in observations(facts, &mut findings)
+    } in observations(facts)
     {
         let member = members.entry(session).or_default();
         match what {

@@ -16,7 +16,7 @@ pub(crate) const RULE: Rule = Rule {
 fn judge(facts: &Facts<'_>) -> Finding {
     let mut findings = Findings::default();
     let (mut tickets, mut holders) = (BTreeMap::new(), Vec::new());
-    for Observed { line, what, .. } in observations(facts, &mut findings) {
+    for Observed { line, what, .. } in observations(facts) {
         match what {
             Observation::Queued(ticket) => {
                 if let Some(other) = tickets.insert(ticket, line) {

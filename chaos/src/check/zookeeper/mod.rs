@@ -9,9 +9,7 @@ mod tests;
 pub(super) mod watches;
 
 use super::facts::Facts;
-use super::verdict::Findings;
-use crate::history::zookeeper::{EVENT, Observation};
-use crate::history::{Micros, Sight};
+use crate::history::{Micros, Observation, Sight};
 
 /// The time within which a healthy cluster with a stable leader must expire a silent session.
 pub(crate) fn expiry_bound(timeout: Micros, pace: u32) -> Micros {
@@ -25,28 +23,15 @@ struct Observed<'a> {
     what: Observation,
 }
 
-fn observations<'a>(facts: &Facts<'a>, findings: &mut Findings) -> Vec<Observed<'a>> {
-    let mut all = Vec::new();
-    for seen in &facts.seen {
-        let (line, at) = (seen.line, seen.is.at);
-        if let Sight::StreamEvent {
-            event,
-            subject: session,
-            state,
-            ..
-        } = &seen.is.what
-            && event == EVENT
-        {
-            match serde_json::from_str(state) {
-                Ok(what) => all.push(Observed {
-                    line,
-                    at,
-                    session,
-                    what,
-                }),
-                Err(error) => findings.undecided(format!("line {line} is not a ZooKeeper observation: {error}")),
-            }
-        }
-    }
-    all
+fn observations<'a>(facts: &Facts<'a>) -> Vec<Observed<'a>> {
+    let observed = facts.seen.iter().filter_map(|seen| match &seen.is.what {
+        Sight::ZooKeeper { session, what, .. } => Some(Observed {
+            line: seen.line,
+            at: seen.is.at,
+            session,
+            what: what.clone(),
+        }),
+        _ => None,
+    });
+    observed.collect()
 }

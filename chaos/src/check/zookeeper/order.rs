@@ -17,7 +17,7 @@ fn judge(facts: &Facts<'_>) -> Finding {
     let (mut newest, mut writes) = (BTreeMap::new(), BTreeMap::new());
     for Observed {
         line, session, what, ..
-    } in observations(facts, &mut findings)
+    } in observations(facts)
     {
         if let Observation::Wrote {
             path,

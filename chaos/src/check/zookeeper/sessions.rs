@@ -36,7 +36,7 @@ pub(in crate::check) fn examine(facts: &Facts<'_>) -> Findings {
         at,
         session,
         what,
-    } in observations(facts, &mut findings)
+    } in observations(facts)
     {
         if let Observation::Opened { sent, timeout } = what {
             let contact = Contact {

@@ -11,7 +11,14 @@ fn holds(rule: &Rule, observations: &[Observation]) -> bool {
     story.phase(Phase::Healed);
     for (observation, number) in observations.iter().zip(1..) {
         story.now = 10 * number - 1;
-        story.saw("client", observation.to_sight("s".into(), 0));
+        story.saw(
+            "client",
+            crate::history::Sight::ZooKeeper {
+                session: "s".into(),
+                zxid: 0,
+                what: observation.clone(),
+            },
+        );
     }
     match story.judge(rule) {
         Finding::Held { .. } => true,

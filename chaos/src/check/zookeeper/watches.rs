@@ -28,7 +28,7 @@ fn judge(facts: &Facts<'_>) -> Finding {
     let mut sessions: BTreeMap<&str, BTreeMap<String, Watched>> = BTreeMap::new();
     for Observed {
         line, session, what, ..
-    } in observations(facts, &mut findings)
+    } in observations(facts)
     {
         let nodes = sessions.entry(session).or_default();
         match what {

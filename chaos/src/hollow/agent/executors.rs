@@ -21,7 +21,6 @@ pub trait HollowExecutor: Debug + Send + Sync {
 
 /// A request of a [`HollowExecutor`] to its agent.
 #[derive(Clone, Debug, PartialEq)]
-#[non_exhaustive]
 pub enum ExecutorAction {
     /// Sends a message to the framework. It is lost while the agent is not registered.
     Message(Bytes),

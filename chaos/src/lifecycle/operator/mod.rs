@@ -9,7 +9,6 @@ mod identity;
 mod upkeep;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::str::FromStr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -25,61 +24,80 @@ use super::ledger::{MASTERS, Problem};
 use super::report::Check;
 use crate::random::Random;
 
-macro_rules! operations {
-    ($($kind:ident = $name:literal, $what:literal;)*) => {
-        /// A routine operation.
-        #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-        #[non_exhaustive]
-        pub enum Operation {
-            $(#[doc = $what] $kind,)*
-        }
-
-        impl Operation {
-            /// All operations.
-            pub const ALL: &'static [Operation] = &[$(Operation::$kind,)*];
-
-            /// The name in flags and counts.
-            pub const fn name(self) -> &'static str {
-                match self { $(Operation::$kind => $name,)* }
-            }
-        }
-    };
+/// A routine operation.
+#[derive(
+    Clone,
+    Copy,
+    Debug,
+    PartialEq,
+    Eq,
+    PartialOrd,
+    Ord,
+    strum::Display,
+    strum::EnumString,
+    strum::IntoStaticStr,
+    strum::VariantArray,
+)]
+#[strum(serialize_all = "kebab-case", parse_err_ty = String, parse_err_fn = unknown)]
+pub enum Operation {
+    /// Stops an agent with SIGTERM and starts it again.
+    Stop,
+    /// Kills an agent and starts it again.
+    Kill,
+    /// Reboots a machine.
+    Reboot,
+    /// Keeps an agent down or frozen until it is unreachable.
+    Absence,
+    /// Pauses an agent briefly.
+    Freeze,
+    /// Sends SIGUSR1 to an agent and starts it again.
+    #[strum(serialize = "sigusr1")]
+    Usr1,
+    /// Drains an agent and reactivates it.
+    Drain,
+    /// Deactivates an agent and reactivates it.
+    Deactivate,
+    /// Takes a machine down for maintenance and up again.
+    Maintenance,
+    /// Marks an agent gone and reinstalls its machine.
+    Reinstall,
+    /// Restarts an agent with one more CPU.
+    AddResources,
+    /// Fills an agent's disk for a while.
+    FullDisk,
+    /// Upgrades an agent from the previous release.
+    Upgrade,
+    /// Replaces a scheduler at once.
+    Failover,
+    /// Keeps a scheduler down for longer than its failover timeout.
+    Expiry,
+    /// Tears a framework down, and subscribes a new one.
+    Teardown,
+    /// Changes a framework's roles.
+    ChangeRoles,
+    /// Restarts the masters one at a time.
+    RollingRestart,
+    /// Replaces a master.
+    ReplaceMember,
+    /// Saves a backup, and later restores the masters from it.
+    Restore,
+    /// Restarts an agent on a smaller or larger disk, whose size it detects.
+    Resize,
+    /// Replaces a machine by a clone of another one, whose agent restarts meanwhile.
+    Clone,
 }
 
-operations! {
-    Stop = "stop", "Stops an agent with SIGTERM and starts it again.";
-    Kill = "kill", "Kills an agent and starts it again.";
-    Reboot = "reboot", "Reboots a machine.";
-    Absence = "absence", "Keeps an agent down or frozen until it is unreachable.";
-    Freeze = "freeze", "Pauses an agent briefly.";
-    Usr1 = "sigusr1", "Sends SIGUSR1 to an agent and starts it again.";
-    Drain = "drain", "Drains an agent and reactivates it.";
-    Deactivate = "deactivate", "Deactivates an agent and reactivates it.";
-    Maintenance = "maintenance", "Takes a machine down for maintenance and up again.";
-    Reinstall = "reinstall", "Marks an agent gone and reinstalls its machine.";
-    AddResources = "add-resources", "Restarts an agent with one more CPU.";
-    FullDisk = "full-disk", "Fills an agent's disk for a while.";
-    Upgrade = "upgrade", "Upgrades an agent from the previous release.";
-    Failover = "failover", "Replaces a scheduler at once.";
-    Expiry = "expiry", "Keeps a scheduler down for longer than its failover timeout.";
-    Teardown = "teardown", "Tears a framework down, and subscribes a new one.";
-    ChangeRoles = "change-roles", "Changes a framework's roles.";
-    RollingRestart = "rolling-restart", "Restarts the masters one at a time.";
-    ReplaceMember = "replace-member", "Replaces a master.";
-    Restore = "restore", "Saves a backup, and later restores the masters from it.";
-    Resize = "resize", "Restarts an agent on a smaller or larger disk, whose size it detects.";
-    Clone = "clone", "Replaces a machine by a clone of another one, whose agent restarts meanwhile.";
+fn unknown(name: &str) -> String {
+    crate::unknown_name("operation", name, Operation::ALL)
 }
 
-impl FromStr for Operation {
-    type Err = String;
+impl Operation {
+    /// All operations.
+    pub const ALL: &[Operation] = <Operation as strum::VariantArray>::VARIANTS;
 
-    fn from_str(name: &str) -> Result<Operation, String> {
-        let found = Operation::ALL.iter().find(|operation| operation.name() == name);
-        found.copied().ok_or_else(|| {
-            let names: Vec<&str> = Operation::ALL.iter().map(|operation| operation.name()).collect();
-            format!("unknown operation '{name}'; expected one of: {}", names.join(", "))
-        })
+    /// The name in flags and counts.
+    pub fn name(self) -> &'static str {
+        self.into()
     }
 }
 

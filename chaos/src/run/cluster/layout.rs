@@ -8,7 +8,6 @@ use local_cluster::arguments;
 
 use crate::run::config::Config;
 use crate::run::network::{Host, NetworkKind, wires};
-use crate::run::plan::Plan;
 
 /// Places for masters beyond those of the beginning, for members that are added.
 pub(crate) const FREE_PLACES: usize = 2;
@@ -70,10 +69,10 @@ impl MasterAddress {
             };
         }
         MasterAddress {
-            http: (Ipv4Addr::LOCALHOST, test_ports::free_port()).into(),
-            raft: (Ipv4Addr::LOCALHOST, test_ports::free_port()).into(),
-            zk: has_store.then(|| (Ipv4Addr::LOCALHOST, test_ports::free_port()).into()),
-            zk_tls: (has_store && is_secure).then(|| (Ipv4Addr::LOCALHOST, test_ports::free_port()).into()),
+            http: (Ipv4Addr::LOCALHOST, local_cluster::ports::free_port()).into(),
+            raft: (Ipv4Addr::LOCALHOST, local_cluster::ports::free_port()).into(),
+            zk: has_store.then(|| (Ipv4Addr::LOCALHOST, local_cluster::ports::free_port()).into()),
+            zk_tls: (has_store && is_secure).then(|| (Ipv4Addr::LOCALHOST, local_cluster::ports::free_port()).into()),
             ip: inner(1, place),
         }
     }
@@ -104,16 +103,16 @@ pub(crate) enum Entry<'a> {
 }
 
 /// The flags that adapt the masters to the pace of a run.
-pub(super) fn tuning(config: &Config, plan: &Plan) -> Vec<String> {
+pub(super) fn tuning(config: &Config) -> Vec<String> {
     let timers = arguments::SHARED_HOST_TIMERS
         .iter()
         .filter(|_| config.has_explicit_timers());
     // The bounds of `--partial` are those of the default timers.
     let flags = timers
         .chain(&PINGS)
-        .filter(|_| plan.partial.is_none())
+        .filter(|_| config.partial.is_none())
         .chain(&SNAPSHOTS);
-    let swaps = (plan.spares > 0).then(|| format!("--replace_voter_after={}secs", REPLACE_VOTER_AFTER.as_secs()));
+    let swaps = (config.spares > 0).then(|| format!("--replace_voter_after={}secs", REPLACE_VOTER_AFTER.as_secs()));
     flags.map(|flag| (*flag).to_owned()).chain(swaps).collect()
 }
 
@@ -165,14 +164,14 @@ impl AgentAddress {
     pub(super) fn reserve(place: usize, network: NetworkKind, directory: &Path, is_operated: bool) -> Self {
         let (outward, ip) = match network {
             NetworkKind::Proxies => {
-                let outward = (Ipv4Addr::LOCALHOST, test_ports::free_port()).into();
+                let outward = (Ipv4Addr::LOCALHOST, local_cluster::ports::free_port()).into();
                 (outward, inner(2, place))
             }
             NetworkKind::NameSpaces => {
                 let ip = wires::address(Host::Agent(place));
                 // A reboot empties the agent's cgroups, which are named after its port.
                 let port = if is_operated {
-                    test_ports::free_port()
+                    local_cluster::ports::free_port()
                 } else {
                     OWN_PORTS.agent
                 };

@@ -25,7 +25,6 @@ use self::master::Master;
 use super::config::Config;
 use super::network::wires::Wires;
 use super::network::{Host, Switchboard};
-use super::plan::Plan;
 use super::security::Security;
 
 /// How often it is looked whether a process has ended by itself.
@@ -37,10 +36,10 @@ const COMMAND_LIMIT: Duration = Duration::from_secs(60);
 const REREGISTER_TIMEOUT: &str = "--agent_reregister_timeout=20secs";
 
 /// Places for masters; none for a cluster that is given.
-pub(crate) fn places(config: &Config, plan: &Plan) -> usize {
+pub(crate) fn places(config: &Config) -> usize {
     match config.cluster {
         Some(_) => 0,
-        None => config.masters + plan.spares + FREE_PLACES,
+        None => config.masters + config.spares + FREE_PLACES,
     }
 }
 
@@ -97,16 +96,15 @@ impl Cluster {
     /// Reserves addresses; starts nothing. Of a cluster that is given nothing is known.
     pub(crate) async fn lay_out(
         config: Arc<Config>,
-        plan: &Plan,
         switchboard: &Arc<Switchboard>,
         wires: Option<Arc<Wires>>,
         extra_environment: Vec<Vec<(String, String)>>,
         has_store: bool,
     ) -> Result<Cluster> {
         let directory = config.directory.clone();
-        let places = places(&config, plan);
+        let places = places(&config);
         let (agent_count, below, network) = (config.real_agents, directory.clone(), config.network);
-        let (is_secure, is_operated) = (plan.secure.is_some(), plan.lifecycle.is_some());
+        let (is_secure, is_operated) = (config.secure.is_some(), config.lifecycle.is_some());
         // Where there is no port left the reservation panics; that is a failure of this harness like any other.
         let reserved = tokio::task::spawn_blocking(move || {
             let masters: Vec<_> = (0..places)
@@ -152,9 +150,9 @@ impl Cluster {
             security: None,
             founders,
             named_founders: None,
-            spares: plan.spares,
+            spares: config.spares,
             spare_ids: Mutex::default(),
-            tuning: layout::tuning(&config, plan),
+            tuning: layout::tuning(&config),
             config,
             programs: Mutex::new(programs),
             deaths: Mutex::default(),

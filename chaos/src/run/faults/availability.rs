@@ -2,8 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use crate::fault::{AnyFault, FaultKind};
-use crate::partial::Kind;
+use crate::fault::FaultKind;
 use crate::run::network::{NetworkKind, wires};
 
 /// Where distributions put the library that fakes the clock.
@@ -53,41 +52,14 @@ impl Surroundings {
 }
 
 /// Why a fault cannot be injected into processes started here; `None` when it can.
-pub(crate) fn obstacle(kind: AnyFault, around: &Surroundings, spares: usize) -> Option<&'static str> {
-    use AnyFault as F;
-    match kind {
-        F::Basic(kind) => unavailable(kind, around),
-        F::Partial(_) if around.wires.is_none() => Some("needs --network=namespaces"),
-        F::Partial(Kind::Descriptors) => lack_of_prlimit(),
-
-        F::HostOutage if spares == 0 => Some("needs --spares"),
-        F::Partial(_)
-        | F::HostOutage
-        | F::IsolatedMasters
-        | F::Overload
-        | F::PauseAutopilot
-        | F::UnmountedVolume
-        | F::ReplaceAllMasters => None,
-        F::Restore => Some("is an operation of --lifecycle"),
-        _ => Some(ONLY_SIMULATED),
-    }
-}
-
-pub(crate) fn lack_of_prlimit() -> Option<&'static str> {
-    let is_missing = local_cluster::run("prlimit", &["--version"], "").is_err();
-    is_missing.then_some("needs the program 'prlimit' (package util-linux)")
-}
-
-fn unavailable(kind: FaultKind, around: &Surroundings) -> Option<&'static str> {
+pub(crate) fn obstacle(kind: FaultKind, around: &Surroundings, spares: usize) -> Option<&'static str> {
     use FaultKind as K;
-    if let Some(wires) = around.wires {
-        match kind {
-            K::Duplicate | K::Reorder => return Some("needs --network=proxies"),
-            K::Reset if !wires.reset => return Some("this kernel does not support killing connections ('ss -K')"),
-            _ => {}
-        }
-    }
     match kind {
+        _ if kind.is_partial() && around.wires.is_none() => Some("needs --network=namespaces"),
+        K::Duplicate | K::Reorder if around.wires.is_some() => Some("needs --network=proxies"),
+        K::Reset if around.wires.is_some_and(|it| !it.reset) => {
+            Some("this kernel does not support killing connections ('ss -K')")
+        }
         K::ClockJump | K::ClockSkew if around.faketime.is_none() => {
             Some("needs libfaketime (Debian package libfaketime)")
         }
@@ -95,10 +67,23 @@ fn unavailable(kind: FaultKind, around: &Surroundings) -> Option<&'static str> {
         K::DiskLost | K::DiskError | K::DiskSlow if !around.has_fuse => {
             Some("needs FUSE: /dev/fuse, and root or fusermount3")
         }
-        _ if !kind.in_processes(around.is_root) && kind.in_processes(true) => Some("needs root"),
-        _ if !kind.in_processes(true) => Some(ONLY_SIMULATED),
-        _ => None,
+        K::Descriptors => lack_of_prlimit(),
+        K::HostOutage if spares == 0 => Some("needs --spares"),
+        K::HostOutage
+        | K::IsolatedMasters
+        | K::Overload
+        | K::PauseAutopilot
+        | K::UnmountedVolume
+        | K::ReplaceAllMasters => None,
+        K::Restore => Some("is an operation of --lifecycle"),
+        _ if kind.is_basic() || kind.is_partial() => None,
+        _ => Some(ONLY_SIMULATED),
     }
+}
+
+pub(crate) fn lack_of_prlimit() -> Option<&'static str> {
+    let is_missing = local_cluster::run("prlimit", &["--version"], "").is_err();
+    is_missing.then_some("needs the program 'prlimit' (package util-linux)")
 }
 
 #[cfg(test)]
@@ -115,10 +100,10 @@ mod tests {
         };
         let plain = wires::Abilities::default();
         let able = wires::Abilities { reset: true };
-        assert!(unavailable(FaultKind::Reset, &around(Some(plain))).is_some());
-        assert_eq!(unavailable(FaultKind::Reset, &around(Some(able))), None);
-        assert_eq!(unavailable(FaultKind::Reset, &around(None)), None);
-        assert!(unavailable(FaultKind::Duplicate, &around(Some(able))).is_some());
-        assert_eq!(unavailable(FaultKind::Partition, &around(Some(plain))), None);
+        assert!(obstacle(FaultKind::Reset, &around(Some(plain)), 0).is_some());
+        assert_eq!(obstacle(FaultKind::Reset, &around(Some(able)), 0), None);
+        assert_eq!(obstacle(FaultKind::Reset, &around(None), 0), None);
+        assert!(obstacle(FaultKind::Duplicate, &around(Some(able)), 0).is_some());
+        assert_eq!(obstacle(FaultKind::Partition, &around(Some(plain)), 0), None);
     }
 }

@@ -151,7 +151,7 @@ async fn recover(
     let has_recovered = arena.await_statuses(BACK_LIMIT, |statuses| {
         let own = statuses.iter().find(|(master, _)| master.place == victim.place);
         own.is_some_and(|(_, it)| {
-            let is_spare = it.learners.contains_key(&it.node_id) && it.learners.len() <= arena.plan.spares;
+            let is_spare = it.learners.contains_key(&it.node_id) && it.learners.len() <= arena.config.spares;
             let has_role = is_spare || it.voters.contains_key(&it.node_id);
             it.leader.is_some() && has_role && it.applied.map(|at| at.index) >= committed
         })

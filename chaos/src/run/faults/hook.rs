@@ -11,7 +11,7 @@ use tokio::process::Command;
 use tokio::time::timeout;
 
 use super::{Begun, FaultError, hold, not_now};
-use crate::fault::AnyFault;
+use crate::fault::FaultKind;
 use crate::random::Random;
 use crate::run::arena::Arena;
 
@@ -19,7 +19,7 @@ use crate::run::arena::Arena;
 const HOOK_LIMIT: Duration = Duration::from_secs(120);
 
 /// Calls the program; the target is the address of a master, in half of the cases of the leader.
-pub(super) async fn begin(kind: AnyFault, arena: &Arc<Arena>, mut dice: Random) -> Result<Begun, FaultError> {
+pub(super) async fn begin(kind: FaultKind, arena: &Arc<Arena>, mut dice: Random) -> Result<Begun, FaultError> {
     let hook = arena.config.hook.clone().ok_or_else(|| not_now("--hook is not set"))?;
     let leader = arena.given_leader().await;
     let target = match leader {
@@ -35,7 +35,7 @@ pub(super) async fn begin(kind: AnyFault, arena: &Arc<Arena>, mut dice: Random) 
     Ok(Begun::new(vec![target], "", hold(&mut dice), end))
 }
 
-async fn call(hook: &Path, kind: AnyFault, target: &str, what: &str) -> anyhow::Result<()> {
+async fn call(hook: &Path, kind: FaultKind, target: &str, what: &str) -> anyhow::Result<()> {
     let line = format!("{} {kind} {target} {what}", hook.display());
     let mut child = Command::new(hook)
         .args([kind.name(), target, what])

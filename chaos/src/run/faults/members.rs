@@ -250,7 +250,7 @@ pub(super) async fn replace_dead(arena: &Arc<Arena>, place: usize) -> Result<(),
     let victim = master(arena, place)?;
     let spares = remove_until_gone(arena, victim.node_id()).await?;
     victim.wipe()?;
-    if spares >= arena.plan.spares {
+    if spares >= arena.config.spares {
         return join(arena, place).await;
     }
     // It was a spare, or a spare has replaced it meanwhile.

@@ -32,9 +32,8 @@ pub(crate) use self::upgrade::{hold_version, rolling_restart};
 use super::arena::Arena;
 use crate::check::starvation::Starvation;
 use crate::conditions::Conditions;
-use crate::fault::{AnyFault, FaultKind};
+use crate::fault::FaultKind;
 use crate::history::{FaultRecord, Micros, Record};
-use crate::partial::Kind;
 use crate::random::Random;
 
 /// Shortest and longest time that most faults hold: some elections long.
@@ -119,52 +118,26 @@ pub(crate) enum Lane {
 }
 
 /// The lane of a kind.
-pub(crate) fn lane(kind: AnyFault) -> Lane {
+pub(crate) fn lane(kind: FaultKind) -> Lane {
     use FaultKind as K;
-    let kind = match kind {
-        // A master need not start, or repair itself, under these.
-        AnyFault::Partial(Kind::Descriptors | Kind::Inodes) | AnyFault::PauseAutopilot => return Lane::Masters,
-        AnyFault::Partial(_) => return Lane::Partial,
-        other => other.recorded_as(),
-    };
     match kind {
-        K::Partition
-        | K::PartitionOneWay
-        | K::PartitionRing
-        | K::PartitionMajorityRing
-        | K::PartitionClients
-        | K::Delay
-        | K::Loss
-        | K::Duplicate
-        | K::Reorder
-        | K::Reset => Lane::Network,
-        K::AgentKill | K::AgentPause | K::FrameworkKill => Lane::Others,
-        K::Wipe
-        | K::Corrupt
-        | K::AddMember
-        | K::RemoveMember
-        | K::ReplaceMember
-        | K::Transfer
-        | K::Upgrade
-        | K::Snapshot => Lane::MastersInCalm,
-        K::Kill
-        | K::KillAll
-        | K::Stop
-        | K::Pause
-        | K::ClockJump
-        | K::ClockSkew
-        | K::DiskLost
-        | K::DiskError
-        | K::DiskFull
-        | K::DiskSlow => Lane::Masters,
+        K::Kill | K::KillAll | K::Stop | K::Pause | K::ClockJump | K::ClockSkew => Lane::Masters,
+        K::DiskLost | K::DiskError | K::DiskFull | K::DiskSlow => Lane::Masters,
+        // A master need not start, or repair itself, under these.
+        K::Descriptors | K::Inodes | K::PauseAutopilot => Lane::Masters,
+        K::AgentKill | K::AgentPause | K::FrameworkKill | K::Overload => Lane::Others,
+        K::AddMember | K::RemoveMember | K::Transfer | K::Upgrade | K::HoldVersion | K::Snapshot => Lane::MastersInCalm,
+        _ if kind.damages_master() || kind.replaces_member() => Lane::MastersInCalm,
+        _ if kind.is_partial() => Lane::Partial,
+        _ => Lane::Network,
     }
 }
 
 /// How often a kind is in the deck from which faults are drawn: the commonest ones are drawn most.
-pub(crate) fn weight(kind: AnyFault) -> usize {
+pub(crate) fn weight(kind: FaultKind) -> usize {
     match kind {
-        AnyFault::Basic(FaultKind::Kill) => 4,
-        AnyFault::Basic(FaultKind::Pause | FaultKind::Partition) => 2,
+        FaultKind::Kill => 4,
+        FaultKind::Pause | FaultKind::Partition => 2,
         _ => 1,
     }
 }
@@ -179,29 +152,10 @@ pub(crate) fn may_last(kind: FaultKind, begun: &Begun) -> bool {
 }
 
 /// Begins a fault.
-pub(crate) async fn begin(kind: AnyFault, arena: &Arc<Arena>, dice: Random) -> Result<Begun, FaultError> {
-    let mut begun = match kind {
-        _ if arena.config.cluster.is_some() => hook::begin(kind, arena, dice).await?,
-        AnyFault::Basic(kind) => begin_basic(kind, arena, dice).await?,
-        AnyFault::Partial(kind) => return partial::begin(kind, arena, dice).await,
-        AnyFault::HostOutage => autopilot::host_outage(arena, dice).await?,
-        AnyFault::ReplaceAllMasters => members::replace_all(arena).await?,
-        AnyFault::PauseAutopilot => autopilot::pause(arena, dice).await?,
-        AnyFault::IsolatedMasters => partition::isolate_masters(arena, dice),
-        AnyFault::Overload => overload::begin(arena, dice)?,
-        AnyFault::UnmountedVolume => damage::wipe(arena, true, dice).await?,
-        _ => return Err(not_now(availability::ONLY_SIMULATED)),
-    };
-    // The history has it under another kind.
-    if !matches!(kind, AnyFault::Basic(_)) {
-        begun.detail = format!("{kind}, {}", begun.detail).trim_end_matches(", ").to_owned();
-    }
-    Ok(begun)
-}
-
-async fn begin_basic(kind: FaultKind, arena: &Arc<Arena>, dice: Random) -> Result<Begun, FaultError> {
+pub(crate) async fn begin(kind: FaultKind, arena: &Arc<Arena>, dice: Random) -> Result<Begun, FaultError> {
     use FaultKind as K;
     match kind {
+        _ if arena.config.cluster.is_some() => hook::begin(kind, arena, dice).await,
         K::Kill => kill::kill(arena, dice).await,
         K::KillAll => kill::kill_all(arena, dice).await,
         K::Stop => kill::stop(arena, dice).await,
@@ -233,6 +187,14 @@ async fn begin_basic(kind: FaultKind, arena: &Arc<Arena>, dice: Random) -> Resul
         K::DiskError => disks::fail(arena, dice).await,
         K::DiskFull => disks::fill(arena, dice).await,
         K::DiskSlow => disks::slow(arena, dice).await,
+        K::HostOutage => autopilot::host_outage(arena, dice).await,
+        K::ReplaceAllMasters => members::replace_all(arena).await,
+        K::PauseAutopilot => autopilot::pause(arena, dice).await,
+        K::IsolatedMasters => Ok(partition::isolate_masters(arena, dice)),
+        K::Overload => overload::begin(arena, dice),
+        K::UnmountedVolume => damage::wipe(arena, true, dice).await,
+        _ if kind.is_partial() => partial::begin(kind, arena, dice).await,
+        _ => Err(not_now(availability::ONLY_SIMULATED)),
     }
 }
 

@@ -6,7 +6,8 @@ use std::time::Duration;
 use anyhow::Context;
 
 use super::{Begun, FaultError, not_now};
-use crate::partial::{Fault, Kind, Settings};
+use crate::fault::FaultKind;
+use crate::partial::{Fault, Settings};
 use crate::random::Random;
 use crate::run::arena::Arena;
 
@@ -16,7 +17,7 @@ const HOLD_MAX: Duration = Duration::from_secs(15);
 /// Victims are drawn from all places, of which some are empty.
 const DRAWS: usize = 20;
 
-pub(super) async fn begin(kind: Kind, arena: &Arc<Arena>, mut dice: Random) -> Result<Begun, FaultError> {
+pub(super) async fn begin(kind: FaultKind, arena: &Arc<Arena>, mut dice: Random) -> Result<Begun, FaultError> {
     let hosts = arena
         .hosts
         .clone()

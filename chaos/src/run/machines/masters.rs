@@ -7,7 +7,7 @@ use std::sync::atomic::Ordering;
 use anyhow::Result;
 
 use super::{RealFleet, harness};
-use crate::fault::{AnyFault, FaultKind};
+use crate::fault::FaultKind;
 use crate::lifecycle::{FleetError, MasterAction};
 use crate::random::Random;
 use crate::run::faults::{self, BACK_LIMIT, FaultError};
@@ -33,12 +33,7 @@ impl RealFleet {
                 Ok(faults::complete_procedure(arena, FaultKind::Upgrade, begun).await?)
             }
             MasterAction::Replace(number) => {
-                let begun = faults::begin(
-                    AnyFault::Basic(FaultKind::ReplaceMember),
-                    arena,
-                    Random::new(number as u64),
-                )
-                .await?;
+                let begun = faults::begin(FaultKind::ReplaceMember, arena, Random::new(number as u64)).await?;
                 Ok(faults::complete_procedure(arena, FaultKind::ReplaceMember, begun).await?)
             }
             MasterAction::Backup => self.back_up().await,

@@ -28,11 +28,10 @@ use crate::lifecycle::{
     self, Check, Fleet, FleetError, FleetResult, Machine, MachineAction, MasterAction, Operation, Process, Report,
     STARTS_VARIABLE, Settings,
 };
-use crate::workload::{Workload, WorkloadKind};
+use crate::workload::Workload;
 
 /// The operator of a run.
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub struct Lifecycle {
     /// The operations to draw from; empty for all that are available.
     pub operations: Vec<Operation>,
@@ -56,11 +55,7 @@ impl Lifecycle {
     ///
     /// # Errors
     /// The configuration does not allow an operator, or an operation that was requested by name.
-    pub fn left_out(
-        &self,
-        config: &Config,
-        workloads: &[WorkloadKind],
-    ) -> Result<Vec<(Operation, String)>, UsageError> {
+    pub fn left_out(&self, config: &Config) -> Result<Vec<(Operation, String)>, UsageError> {
         let fail = |text: &str| Err(UsageError(text.to_owned()));
         if config.cluster.is_some() {
             return fail("--lifecycle cannot be used with --cluster");
@@ -71,7 +66,7 @@ impl Lifecycle {
         if config.real_agents == 0 {
             return fail("--lifecycle needs at least one real agent");
         }
-        if workloads.contains(&WorkloadKind::Mesos(Workload::Upkeep)) {
+        if config.workloads.contains(&Workload::Upkeep) {
             return fail(
                 "--lifecycle cannot be used with the workload 'upkeep': both replace the maintenance schedule",
             );

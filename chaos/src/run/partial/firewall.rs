@@ -6,7 +6,8 @@ use std::net::Ipv4Addr;
 use local_cluster::network::{Filter, Packet};
 
 use super::name_server;
-use crate::partial::{Fault, Kind, Node, SMALL_PACKET_BYTES};
+use crate::fault::FaultKind;
+use crate::partial::{Fault, Node, SMALL_PACKET_BYTES};
 use crate::run::cluster::layout::OWN_PORTS;
 use crate::run::network::wires::NAME_SERVERS;
 
@@ -23,10 +24,10 @@ pub(super) fn filter(fault: Fault, nodes: BTreeMap<Ipv4Addr, Node>) -> Filter {
             .is_some_and(|it| fault.covers(sender, *it, default_port(*it, packet)));
         let is_lookup = fault.hits(sender) && to.port() == name_server::PORT;
         match fault.kind() {
-            Kind::FirstNameServer => is_lookup && *to.ip() == NAME_SERVERS[0],
-            Kind::AllNameServers => is_lookup,
-            Kind::LargePackets => is_covered && packet.bytes > SMALL_PACKET_BYTES,
-            Kind::Forgotten => {
+            FaultKind::FirstNameServer => is_lookup && *to.ip() == NAME_SERVERS[0],
+            FaultKind::AllNameServers => is_lookup,
+            FaultKind::LargePackets => is_covered && packet.bytes > SMALL_PACKET_BYTES,
+            FaultKind::Forgotten => {
                 opened.extend(packet.is_syn.then_some((from, to)));
                 is_covered && !opened.contains(&(from, to))
             }

@@ -25,8 +25,8 @@ use super::cluster::agent::Agent;
 use super::config::Config;
 use super::disks::Disk;
 use super::network::{Host, wires};
-use super::plan::Plan;
-use crate::partial::{Fault, Kind, Node};
+use crate::fault::FaultKind;
+use crate::partial::{Fault, Node};
 
 /// Enough for the sandboxes of several hours; then the agents remove old ones.
 const INODES: u64 = 200_000;
@@ -52,9 +52,9 @@ pub(crate) struct Hosts {
 
 impl Hosts {
     /// Must be called before other disks are mounted, and before the cluster starts.
-    pub(super) async fn prepare(config: &Config, plan: &Plan, cluster: &mut Cluster) -> Result<Hosts> {
+    pub(super) async fn prepare(config: &Config, cluster: &mut Cluster) -> Result<Hosts> {
         let name_servers = name_server::start(&config.directory).await?;
-        let (places, mut nodes) = match plan.partial {
+        let (places, mut nodes) = match config.partial {
             Some(_) => (config.masters, BTreeMap::from([(wires::OBSERVER, Node::Framework)])),
             None => {
                 let own = [
@@ -110,7 +110,7 @@ impl Hosts {
     fn victims(&self, arena: &Arena, fault: Fault) -> Vec<&Machine> {
         let is_possible = |machine: &Machine| match machine.node {
             // A volume has no limit on inodes.
-            Node::Master(place) => fault.kind() != Kind::Inodes || !matches!(arena.disks[place], Disk::Volume(_)),
+            Node::Master(place) => fault.kind() != FaultKind::Inodes || !matches!(arena.disks[place], Disk::Volume(_)),
             _ => true,
         };
         self.machines
@@ -128,14 +128,19 @@ impl Hosts {
 
     /// Injects a fault, or repairs it. Only one at a time can drop packets.
     pub(super) async fn set(&self, arena: &Arena, fault: Fault, is_active: bool) -> Result<()> {
-        if !matches!(fault.kind(), Kind::StalledLog | Kind::Descriptors | Kind::Inodes) {
+        if !matches!(
+            fault.kind(),
+            FaultKind::StalledLog | FaultKind::Descriptors | FaultKind::Inodes
+        ) {
             let wires = arena.wires.as_ref().context("there are no network namespaces")?;
             wires.set_filter(is_active.then(|| firewall::filter(fault, self.nodes.clone())));
         }
         for machine in self.victims(arena, fault) {
             match fault.kind() {
-                Kind::StalledLog => machine.log.set_stalled(is_active).await?,
-                Kind::Descriptors | Kind::Inodes => machine.starve(&arena.cluster, fault.kind(), is_active).await?,
+                FaultKind::StalledLog => machine.log.set_stalled(is_active).await?,
+                FaultKind::Descriptors | FaultKind::Inodes => {
+                    machine.starve(&arena.cluster, fault.kind(), is_active).await?
+                }
                 _ => {}
             }
         }
@@ -190,15 +195,15 @@ impl Machine {
     }
 
     /// Takes its descriptors or inodes away, or returns them.
-    async fn starve(&self, cluster: &Cluster, kind: Kind, is_active: bool) -> Result<()> {
+    async fn starve(&self, cluster: &Cluster, kind: FaultKind, is_active: bool) -> Result<()> {
         let agent = self.agent(cluster);
         if let Some(agent) = agent.filter(|_| is_active) {
-            agent.set_out_of_inodes(kind == Kind::Inodes);
+            agent.set_out_of_inodes(kind == FaultKind::Inodes);
             agent.starve();
         }
         match kind {
-            Kind::Inodes if is_active => exhaust_inodes(&self.disk)?,
-            Kind::Inodes => mount_disk(&self.disk, INODES, MsFlags::MS_REMOUNT)?,
+            FaultKind::Inodes if is_active => exhaust_inodes(&self.disk)?,
+            FaultKind::Inodes => mount_disk(&self.disk, INODES, MsFlags::MS_REMOUNT)?,
             _ => self.limit_descriptors(cluster, is_active).await?,
         }
         if let Some(agent) = agent.filter(|_| !is_active) {

@@ -11,8 +11,9 @@ use local_cluster::arguments;
 
 use super::Hosts;
 use crate::check::live::{EXAMINED, remark};
+use crate::fault::FaultKind;
 use crate::history::{Coverage, Record, Remark, RemarkKind};
-use crate::partial::{self, CHECKS, Fault, Kind, Settings, Site};
+use crate::partial::{self, CHECKS, Fault, Settings, Site};
 use crate::run::arena::Arena;
 use crate::run::config::{Config, UsageError};
 use crate::run::faults::lack_of_prlimit;
@@ -20,10 +21,7 @@ use crate::run::network::wires::Wires;
 use crate::run::network::{Host, NetworkKind};
 
 /// Checks that a run can have partial failures.
-///
-/// # Errors
-/// The reason why not.
-pub fn validate_partial(config: &Config) -> Result<(), UsageError> {
+pub(in crate::run) fn validate(config: &Config) -> Result<(), UsageError> {
     let problem = if config.cluster.is_some() || config.network != NetworkKind::NameSpaces {
         "needs --network=namespaces"
     } else if config.real_agents < 3 || config.hollow_agents > 0 {
@@ -37,9 +35,13 @@ pub fn validate_partial(config: &Config) -> Result<(), UsageError> {
 }
 
 /// Injects these kinds, or all, and records the results in the history and in `faults.log`.
-pub(in crate::run) async fn run(arena: &Arena, kinds: &[Kind]) -> Result<()> {
+pub(in crate::run) async fn run(arena: &Arena, kinds: &[FaultKind]) -> Result<()> {
     let Arena { config, recorder, .. } = arena;
-    let kinds = if kinds.is_empty() { Kind::ALL } else { kinds }.to_vec();
+    let kinds = if kinds.is_empty() {
+        FaultKind::partial()
+    } else {
+        kinds.to_vec()
+    };
     let settings = Settings {
         duration: config.duration,
         shares_host: true,

@@ -17,9 +17,9 @@ use seams::Seams;
 use self::certificates::{Authority, HARNESS, OPERATOR};
 use self::secrets::Secrets;
 use super::cluster::Cluster;
+use super::config::AddTls;
 use super::config::Config;
 use super::network::Host;
-use super::plan::AddTls;
 
 const PACKAGED_ACLS: &str = include_str!("../../../../tools/packaging/etc/acls.json");
 const ACLS: &str = "acls.json";

@@ -64,7 +64,7 @@ async fn run_rounds(arena: &Arc<Arena>, security: &Security, faults_end: &Cancel
     loop {
         rounds += 1;
         // The bounds of `--partial` do not allow for restarts.
-        if arena.plan.partial.is_none() {
+        if arena.config.partial.is_none() {
             moves += usize::from(move_master(arena, rounds, faults_end).await?);
         }
         let renewal = async {
@@ -75,7 +75,7 @@ async fn run_rounds(arena: &Arc<Arena>, security: &Security, faults_end: &Cancel
             };
             identities.visit(rounds as u32, faults_end).await?;
             // The bounds of `--partial` do not allow for the connections that a rotation closes.
-            match arena.plan.partial {
+            match arena.config.partial {
                 None => identities.rotate(faults_end).await.map(|()| true),
                 Some(_) => Ok(false),
             }
@@ -87,7 +87,7 @@ async fn run_rounds(arena: &Arc<Arena>, security: &Security, faults_end: &Cancel
         if faults_end.run_until_cancelled(sleep(ROUND_PAUSE)).await.is_none() {
             break;
         }
-        if rounds % ROUNDS_PER_KEY == 1 && arena.plan.partial.is_none() {
+        if rounds % ROUNDS_PER_KEY == 1 && arena.config.partial.is_none() {
             let Some(_calm) = faults_end.run_until_cancelled(arena.calm.write()).await else {
                 break;
             };

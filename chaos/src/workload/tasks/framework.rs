@@ -300,7 +300,7 @@ impl Framework {
                     }
                     if !self.options.checkpoint && self.framework_id().is_none() {
                         let framework = framework_id.value.clone();
-                        self.world.recorder.note(&Note::NoCheckpoint { framework });
+                        self.world.recorder.note(Note::NoCheckpoint { framework });
                     }
                     let framework = framework_id.value.clone();
                     let sight = Sight::Subscribed {

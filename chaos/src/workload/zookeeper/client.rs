@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use tokio::time::{sleep, timeout};
-use zk_client::{ANY_VERSION, Acl, Code, Connection, Error, Incoming, Mode, Request, Response, Session};
+use zookeeper_protocol::client::{ANY_VERSION, Acl, Call, Code, Connection, Error, Incoming, Mode, Response, Session};
 
 use super::ZkOptions;
 use crate::history::Micros;
@@ -42,8 +42,8 @@ pub(super) struct Client {
 }
 
 /// An unconditional write that changes only the node's version.
-pub(super) fn touch(path: &str) -> Request<'_> {
-    Request::SetData {
+pub(super) fn touch(path: &str) -> Call<'_> {
+    Call::SetData {
         path,
         data: None,
         version: ANY_VERSION,
@@ -87,7 +87,11 @@ impl Client {
     }
 
     pub(super) fn record(&self, observation: Observation) {
-        let sight = observation.to_sight(self.session_name(), self.session.last_zxid);
+        let sight = crate::history::Sight::ZooKeeper {
+            session: self.session_name(),
+            zxid: self.session.last_zxid.cast_unsigned(),
+            what: observation,
+        };
         self.world.recorder.saw(&self.name, sight);
     }
 
@@ -136,7 +140,7 @@ impl Client {
             .map(|paths| Vec::from_iter(paths.iter().map(String::as_str)));
         if !(data.is_empty() && children.is_empty()) {
             let zxid = self.session.last_zxid;
-            self.call(&Request::SetWatches { zxid, data, children }).await?;
+            self.call(&Call::SetWatches { zxid, data, children }).await?;
             self.scribe.count("watches-restored");
         }
         Ok(())
@@ -174,13 +178,13 @@ impl Client {
         Interrupted
     }
 
-    pub(super) fn send(&mut self, request: &Request<'_>) -> Result<(), Interrupted> {
+    pub(super) fn send(&mut self, request: &Call<'_>) -> Result<(), Interrupted> {
         self.connection.as_mut().ok_or(Interrupted)?.send(request);
         Ok(())
     }
 
     pub(super) fn send_create(&mut self, path: &str, mode: Mode, sequential: bool) -> Result<(), Interrupted> {
-        self.send(&Request::Create {
+        self.send(&Call::Create {
             path,
             data: None,
             acl: &Acl::open(),
@@ -239,14 +243,14 @@ impl Client {
         self.reply_or(None).await?.ok_or(Interrupted)
     }
 
-    pub(super) async fn call(&mut self, request: &Request<'_>) -> Result<Response, Interrupted> {
+    pub(super) async fn call(&mut self, request: &Call<'_>) -> Result<Response, Interrupted> {
         self.send(request)?;
         self.reply().await
     }
 
     /// Reads a node's data and records its version.
     pub(super) async fn read(&mut self, path: &str, watch: bool) -> Result<Response, Interrupted> {
-        let response = self.call(&Request::GetData { path, watch }).await?;
+        let response = self.call(&Call::GetData { path, watch }).await?;
         let (path, version) = (path.to_owned(), response.stat.version);
         self.data_watches.extend(watch.then(|| path.clone()));
         self.record(Observation::Read { path, version, watch });

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use tokio::time::Instant;
-use zk_client::{Code, Mode, Request};
+use zookeeper_protocol::client::{Call, Code, Mode};
 
 use super::client::{Client, Interrupted, touch};
 use crate::check::zookeeper::expiry_bound;
@@ -33,7 +33,7 @@ pub(super) async fn live(client: &mut Client) -> Result<(), Interrupted> {
     client.call(&touch(&client.path(&client.name))).await?;
     client.record(Observation::Alive { sent });
     client.record(Observation::Abandoned);
-    if (client.is_stopped() || client.draw.percent(60)) && client.call(&Request::Close).await.is_ok() {
+    if (client.is_stopped() || client.draw.percent(60)) && client.call(&Call::Close).await.is_ok() {
         client.record(Observation::Closed);
     }
     client.forget_session();
@@ -43,7 +43,7 @@ pub(super) async fn live(client: &mut Client) -> Result<(), Interrupted> {
 async fn sync(client: &mut Client) -> Result<Micros, Interrupted> {
     client.pause().await?;
     let sent = client.now();
-    client.call(&Request::Sync("/")).await?;
+    client.call(&Call::Sync("/")).await?;
     client.record(Observation::Synced { sent });
     Ok(sent)
 }
@@ -62,10 +62,7 @@ pub(super) async fn observe(client: &mut Client) {
 
 async fn list(client: &mut Client) -> Result<usize, Interrupted> {
     let (sent, path) = (sync(client).await?, &client.path(GROUP));
-    let sessions = client
-        .call(&Request::GetChildren { path, watch: false })
-        .await?
-        .children;
+    let sessions = client.call(&Call::GetChildren { path, watch: false }).await?.children;
     let members = sessions.len();
     client.record(Observation::Listed { sent, sessions });
     Ok(members)

@@ -1,7 +1,7 @@
 //! ZooKeeper's lock recipe. The holder writes a node without a version, fenced only by a check that its own node in the queue
 //! still exists. Each step starts from the queue, so it also recovers from a lost reply.
 
-use zk_client::{ANY_VERSION, Code, Mode, Request};
+use zookeeper_protocol::client::{ANY_VERSION, Call, Code, Mode};
 
 use super::client::{Client, Interrupted, touch};
 use crate::history::zookeeper::Observation;
@@ -23,10 +23,7 @@ pub(super) async fn step(client: &mut Client) -> Result<(), Interrupted> {
         return Ok(());
     }
     let (path, session) = (&client.path(QUEUE), client.session_name());
-    let mut queue = client
-        .call(&Request::GetChildren { path, watch: false })
-        .await?
-        .children;
+    let mut queue = client.call(&Call::GetChildren { path, watch: false }).await?.children;
     queue.sort_by_key(|name| ticket(name));
     match queue.iter().position(|name| name.starts_with(&session)) {
         None => {
@@ -37,7 +34,7 @@ pub(super) async fn step(client: &mut Client) -> Result<(), Interrupted> {
         Some(0) => hold(client, &format!("{path}/{}", queue[0])).await?,
         Some(position) => {
             let predecessor = format!("{path}/{}", queue[position - 1]);
-            client.send(&Request::GetData {
+            client.send(&Call::GetData {
                 path: &predecessor,
                 watch: true,
             })?;
@@ -56,15 +53,12 @@ async fn hold(client: &mut Client, path: &str) -> Result<(), Interrupted> {
         true => client.stall().await,
         false => client.pause().await?,
     }
-    client.send(&Request::Multi(vec![
-        Request::Check { path, version },
-        touch(&protected),
-    ]))?;
+    client.send(&Call::Multi(vec![Call::Check { path, version }, touch(&protected)]))?;
     if let Some(response) = client.reply_or(Code::NO_NODE).await? {
         let (ticket, written) = (ticket(path), response.stat.version);
         client.scribe.count("held");
         client.record(Observation::Held { ticket, read, written });
     }
-    client.send(&Request::Delete { path, version })?;
+    client.send(&Call::Delete { path, version })?;
     client.reply_or(Code::NO_NODE).await.map(drop)
 }

@@ -1,7 +1,7 @@
 //! Nodes as registers. A read after a sync is linearizable, so these are ordinary calls in the history. Other reads may be
 //! stale and are only observations.
 
-use zk_client::{ANY_VERSION, Code, Request, Response};
+use zookeeper_protocol::client::{ANY_VERSION, Call, Code, Response};
 
 use super::client::{Client, Interrupted, touch};
 use crate::history::zookeeper::Observation;
@@ -36,7 +36,7 @@ fn text(response: &Response) -> String {
 async fn write(client: &mut Client, node: &str, found: Option<&Response>) -> Result<(), Interrupted> {
     let expected = found.map(|it| it.stat.version);
     let (path, value) = (client.path(node), format!("{:x}", client.draw.next_u64()));
-    client.send(&Request::SetData {
+    client.send(&Call::SetData {
         path: &path,
         data: Some(value.as_bytes()),
         version: expected.unwrap_or(ANY_VERSION),
@@ -70,7 +70,7 @@ async fn read(client: &mut Client, node: &str) -> Result<(), Interrupted> {
     let (path, object, at) = (client.path(node), format!("znode/{node}"), client.server.clone());
     let call = client.scribe.begin(&client.name, Operation::Read { object, at });
     let reading = async {
-        client.call(&Request::Sync(&path)).await?;
+        client.call(&Call::Sync(&path)).await?;
         client.read(&path, false).await
     };
     let reply = reading.await;
@@ -87,7 +87,7 @@ async fn pipeline(client: &mut Client) -> Result<(), Interrupted> {
     client.own_version_max += PIPELINE_PAIRS;
     for _ in 0..PIPELINE_PAIRS {
         client.send(&touch(path))?;
-        client.send(&Request::GetData { path, watch: false })?;
+        client.send(&Call::GetData { path, watch: false })?;
     }
     for unanswered in (0..PIPELINE_PAIRS).rev() {
         let (written, read) = (client.reply().await?.stat.version, client.reply().await?.stat.version);

@@ -1,6 +1,6 @@
 //! Three nodes, one for each kind of watch. Watchers also change them, so that events race with their own reads.
 
-use zk_client::{ANY_VERSION, Acl, Mode, Request};
+use zookeeper_protocol::client::{ANY_VERSION, Acl, Call, Mode};
 
 use super::client::{Client, Interrupted, touch};
 use crate::history::zookeeper::Observation;
@@ -13,15 +13,15 @@ pub(super) async fn change(client: &mut Client) -> Result<(), Interrupted> {
     let request = match client.draw.below(3) {
         0 => touch(&data),
         1 => touch(&persistent),
-        _ => Request::Multi(vec![
-            Request::Create {
+        _ => Call::Multi(vec![
+            Call::Create {
                 path,
                 data: None,
                 acl,
                 mode: Mode::Persistent,
                 sequential: false,
             },
-            Request::Delete {
+            Call::Delete {
                 path,
                 version: ANY_VERSION,
             },
@@ -33,7 +33,7 @@ pub(super) async fn change(client: &mut Client) -> Result<(), Interrupted> {
 pub(super) async fn watch(client: &mut Client) -> Result<(), Interrupted> {
     let [data, children, persistent] = NODES.map(|node| client.path(node));
     if !client.is_subscribed {
-        client.call(&Request::AddPersistentWatch(&persistent)).await?;
+        client.call(&Call::AddPersistentWatch(&persistent)).await?;
         client.is_subscribed = true;
         client.record(Observation::Subscribed(persistent.clone()));
     }
@@ -45,7 +45,7 @@ pub(super) async fn watch(client: &mut Client) -> Result<(), Interrupted> {
     client.read(&data, !client.data_watches.contains(&data)).await?;
     let (watch, path) = (!client.child_watches.contains(&children), children);
     let version = client
-        .call(&Request::GetChildren { path: &path, watch })
+        .call(&Call::GetChildren { path: &path, watch })
         .await?
         .stat
         .cversion;
@@ -57,7 +57,7 @@ pub(super) async fn watch(client: &mut Client) -> Result<(), Interrupted> {
 async fn write_and_read(client: &mut Client, path: String) -> Result<(), Interrupted> {
     let watch = false;
     client.send(&touch(&path))?;
-    client.send(&Request::GetData { path: &path, watch })?;
+    client.send(&Call::GetData { path: &path, watch })?;
     client.reply().await?;
     let version = client.reply().await?.stat.version;
     client.record(Observation::Read { path, version, watch });

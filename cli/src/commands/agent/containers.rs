@@ -139,7 +139,7 @@ impl ContainerFlags {
             tracing::warn!("--seccomp_profile_name applies only to containers that containerd runs");
         }
         match self.docker_registry {
-            // Earlier releases started with it.
+            // Apache Mesos reads image archives from there.
             Some(archives) if archives.starts_with('/') || archives.starts_with("hdfs://") => {
                 tracing::warn!("--docker_registry={archives} is ignored: use --image_dir for image archives");
             }
@@ -175,7 +175,7 @@ pub(super) fn json(value: String) -> Result<String> {
     if !value.starts_with('/') || value.contains('{') {
         return Ok(value);
     }
-    user_file::read(&value, user_file::Kind::FlagValue).with_context(|| format!("cannot read {value}"))
+    user_text::read(&value, user_text::Kind::FlagValue).with_context(|| format!("cannot read {value}"))
 }
 
 #[cfg(test)]

@@ -14,8 +14,12 @@ use crate::watch::ViewFlags;
 pub(super) async fn print(operator: &Operator, name: &str, view: ViewFlags) -> anyhow::Result<()> {
     let id = views::agent_id(operator, Some(name)).await?;
     let read = async |details| views::read(operator, path::AGENT, &[("id", &id), details]).await;
-    view.show_with_usage(read, |page: &AgentPage| table::usages(&page.workload), details)
-        .await
+    view.show_with_usage(
+        read,
+        |page: &AgentPage| [table::usages(&page.tasks), Vec::from_iter(&page.workload.usage)].concat(),
+        details,
+    )
+    .await
 }
 
 fn details(view @ AgentPage { workload, .. }: &AgentPage) -> Vec<String> {
@@ -76,7 +80,7 @@ fn details(view @ AgentPage { workload, .. }: &AgentPage) -> Vec<String> {
             ]
         },
     ));
-    parts.push(table::list(&workload.task_items(&view.tasks)));
+    parts.push(table::list(&view.tasks));
     parts.join(&String::new())
 }
 

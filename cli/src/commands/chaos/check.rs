@@ -37,6 +37,6 @@ pub(super) fn main(args: &Args) -> Result<ExitCode, Failure> {
 /// Reads a history, or says what is wrong with the file.
 pub(super) fn read(file: &Path) -> Result<History, Failure> {
     let bad = |problem: String| Failure::BadInput(format!("{}: {problem}", file.display()));
-    let open = user_file::open(file, user_file::Kind::History).map_err(|error| bad(error.to_string()))?;
+    let open = user_text::open(file, user_text::Kind::History).map_err(|error| bad(error.to_string()))?;
     History::read(open).map_err(|error| bad(error.to_string()))
 }

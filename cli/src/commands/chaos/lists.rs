@@ -1,8 +1,8 @@
 //! What there is to choose from.
 
-use chaos::fault::AnyFault;
+use chaos::fault::FaultKind;
 use chaos::run::{NetworkKind, Selection, UsageError};
-use chaos::workload::WorkloadKind;
+use chaos::workload::Workload;
 
 use crate::output::{say, table};
 
@@ -13,7 +13,7 @@ use crate::output::{say, table};
 pub(super) fn faults(network: NetworkKind) -> Result<(), UsageError> {
     let mut rows = vec![["fault", "description", "here"].map(str::to_owned).to_vec()];
     let reasons = Selection::available(network)?.left_out;
-    for kind in AnyFault::all() {
+    for kind in FaultKind::ALL.iter().copied() {
         let here = reasons
             .iter()
             .find(|(it, _)| *it == kind)
@@ -27,7 +27,10 @@ pub(super) fn faults(network: NetworkKind) -> Result<(), UsageError> {
 /// Prints every workload with what it does.
 pub(super) fn workloads() {
     let head = ["workload", "description"].map(str::to_owned).to_vec();
-    let rows = WorkloadKind::all().map(|workload| vec![workload.name().to_owned(), workload.what().to_owned()]);
+    let rows = Workload::ALL
+        .iter()
+        .copied()
+        .map(|workload| vec![workload.name().to_owned(), workload.what().to_owned()]);
     print(std::iter::once(head).chain(rows).collect());
 }
 

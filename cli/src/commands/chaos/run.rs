@@ -7,12 +7,11 @@ use std::time::Duration;
 
 use anyhow::Context;
 use chaos::check::Conclusion;
-use chaos::fault::AnyFault;
+use chaos::fault::FaultKind;
 use chaos::history::{History, Progress, Record};
 use chaos::lifecycle::Operation;
-use chaos::partial::Kind;
-use chaos::run::{Config, Lifecycle, NetworkKind, Plan, Selection, UsageError};
-use chaos::workload::WorkloadKind;
+use chaos::run::{Config, Lifecycle, NetworkKind, Selection, UsageError};
+use chaos::workload::Workload;
 use client::{Encoding, MasterList, Operator};
 use credentials::Credential;
 use seams::{Network, Peek, Seams};
@@ -83,9 +82,9 @@ pub(super) struct Args {
 
     /// Instead of the usual faults, inject partial failures one at a time, and check that launches resume while they last.
     /// Takes comma-separated kinds, such as one-port,forgotten [default: all]; needs root
-    #[arg(long = "partial", value_name = "NAMES", value_delimiter = ',', num_args = 0..,
+    #[arg(long = "partial", value_parser = FaultKind::parse_partial, value_name = "NAMES", value_delimiter = ',', num_args = 0..,
         conflicts_with_all = ["lifecycle", "cluster", "network", "faults", "workloads", "faults_per_minute", "leader_kills", "other_binary"])]
-    partial: Option<Vec<Kind>>,
+    partial: Option<Vec<FaultKind>>,
 
     /// Network between masters and agents: 'proxies' (in-process proxies) or 'namespaces' (a network namespace and
     /// address per host, whose packets are delayed and dropped; needs root)
@@ -110,7 +109,7 @@ pub(super) struct Args {
 
     /// Comma-separated faults to inject; see 'mesoraft chaos faults' [default: the available ones up to 'corrupt']
     #[arg(long = "faults", value_name = "NAMES", value_delimiter = ',')]
-    faults: Vec<AnyFault>,
+    faults: Vec<FaultKind>,
 
     /// Inject every available fault, including partial failures (with --network=namespaces) and outages (with --spares)
     #[arg(long = "all_faults", conflicts_with = "faults")]
@@ -118,7 +117,7 @@ pub(super) struct Args {
 
     /// Comma-separated workloads to run; see 'mesoraft chaos workloads' [default: all]
     #[arg(long = "workloads", value_name = "NAMES", value_delimiter = ',')]
-    workloads: Vec<WorkloadKind>,
+    workloads: Vec<Workload>,
 
     /// Average number of faults injected per minute
     #[arg(long = "faults_per_minute", value_name = "R", default_value_t = 20.0)]
@@ -188,23 +187,16 @@ pub(super) fn main(args: Args) -> Result<ExitCode, Failure> {
     let report = args.report.clone();
     let is_directory_named = args.work_dir.is_some();
     let has_containers = args.image.is_some();
-    let plan = args.plan().map_err(|error| Failure::BadInput(format!("{error:#}")))?;
-    let Plan {
-        workloads,
-        lifecycle,
-        partial,
-        ..
-    } = &plan;
-    let config = args.into_config()?;
+    let config = args
+        .into_config()
+        .map_err(|error| Failure::BadInput(format!("{error:#}")))?;
     let bad = |error: UsageError| Failure::BadInput(error.to_string());
-    plan.validate(&config).map_err(bad)?;
-    let deck = Selection::of(&config, &plan).map_err(bad)?;
-    let left_out = lifecycle.as_ref().map(|it| it.left_out(&config, workloads));
+    config.validate().map_err(bad)?;
+    let deck = Selection::of(&config).map_err(bad)?;
+    let left_out = config.lifecycle.as_ref().map(|it| it.left_out(&config));
     let left_out = left_out.transpose().map_err(bad)?;
-    if partial.is_some() {
-        chaos::run::validate_partial(&config).map_err(bad)?;
-    }
-    announce(&config, partial.is_none().then_some(&deck));
+    let has_operator = left_out.is_some();
+    announce(&config, config.partial.is_none().then_some(&deck));
     for (operation, reason) in left_out.into_iter().flatten() {
         say(&format!("without the operation {}: {reason}", operation.name()));
     }
@@ -216,29 +208,27 @@ pub(super) fn main(args: Args) -> Result<ExitCode, Failure> {
     let home = (!has_containers).then(|| chaos::run::enter_name_spaces(config.network));
     let home = home.transpose()?;
     let runtime = crate::commands::runtime()?;
-    let ended = runtime.block_on(run_until_stopped(config, &plan));
+    let ended = runtime.block_on(run_until_stopped(config));
     runtime.shutdown_background();
     // Whoever judges may have to fetch a tool.
     home.map(|home| home.come_back()).transpose()?;
-    let outcome = ended?;
-    let judged = porcupine.judge(&outcome.history, &history);
-    let faults = ["fault/", "partial/"]
-        .map(|prefix| counts(&outcome.history, prefix))
-        .concat();
+    let recorded = ended?;
+    let judged = porcupine.judge(&recorded, &history);
+    let faults = ["fault/", "partial/"].map(|prefix| counts(&recorded, prefix)).concat();
     say(&format!("faults: {}", faults.join(", ")));
-    if lifecycle.is_some() {
+    if has_operator {
         say(&format!(
             "operations: {}",
-            counts(&outcome.history, "lifecycle/done/").join(", ")
+            counts(&recorded, "lifecycle/done/").join(", ")
         ));
     }
-    let rotations = counts(&outcome.history, "rotation/");
+    let rotations = counts(&recorded, "rotation/");
     if !rotations.is_empty() {
         say(&format!("rotations: {}", rotations.join(", ")));
     }
     verdict::print(&judged);
     if let Some(folder) = &report {
-        super::report::write(&outcome.history, &judged.verdicts, folder)?;
+        super::report::write(&recorded, &judged.verdicts, folder)?;
     }
     let conclusion = judged.verdicts.conclusion();
     if keep || conclusion != Conclusion::Held || is_history_of_named_directory {
@@ -323,7 +313,7 @@ fn tell(progress: Progress) {
     ));
 }
 
-async fn run_until_stopped(config: Config, plan: &Plan) -> Result<chaos::run::Outcome, Failure> {
+async fn run_until_stopped(config: Config) -> Result<History, Failure> {
     let mut signals = StopSignals::catch()?;
     if let Some(cluster) = &config.cluster {
         crate::ports::check_masters(cluster)
@@ -338,7 +328,7 @@ async fn run_until_stopped(config: Config, plan: &Plan) -> Result<chaos::run::Ou
         }
     }
     let (stop, stopped) = watch::channel(false);
-    let mut running = std::pin::pin!(chaos::run::run_plan(config, plan, stopped, tell));
+    let mut running = std::pin::pin!(chaos::run::run(config, stopped, tell));
     loop {
         tokio::select! {
             outcome = &mut running => return outcome.map_err(Failure::Harness),
@@ -360,7 +350,7 @@ fn version_of(program: &Path) -> String {
         return String::new();
     };
     let said = String::from_utf8_lossy(&output.stdout);
-    let version = said.trim().strip_prefix(env!("CARGO_PKG_NAME"));
+    let version = said.trim().strip_prefix("mesoraft");
     version.unwrap_or(&said).trim().to_owned()
 }
 
@@ -372,30 +362,15 @@ fn add_tls(below: Arc<dyn Network>, directory: &Path) -> anyhow::Result<Arc<dyn 
 }
 
 impl Args {
-    fn plan(&self) -> anyhow::Result<Plan> {
-        let mut plan = Plan::default();
-        plan.workloads.clone_from(&self.workloads);
-        plan.faults.clone_from(&self.faults);
-        plan.all_faults = self.all_faults;
-        plan.spares = self.spares;
-        plan.partial.clone_from(&self.partial);
-        plan.secure = self.secure.then_some(add_tls);
-        plan.lifecycle = self.lifecycle.then(|| {
-            let mut lifecycle = Lifecycle::new(self.operations.clone(), Duration::from_secs(self.settle_seconds));
-            lifecycle.image.clone_from(&self.image);
-            lifecycle
-        });
-        if let Some(cluster) = &self.cluster {
-            let mut masters = self.credential.for_masters(cluster.clone())?;
-            if let Some(file) = &self.agent_credential {
-                masters = masters.with_credential(Some(Credential::read(file).context("--agent_credential")?));
-            }
-            if let Some(directory) = &self.agent_tls_dir {
-                masters = masters.with_network(add_tls(Seams::real().network, directory).context("--agent_tls_dir")?);
-            }
-            plan.cluster_for_agents = Some(masters);
+    fn cluster_for_agents(&self, cluster: &MasterList) -> anyhow::Result<MasterList> {
+        let mut masters = self.credential.for_masters(cluster.clone())?;
+        if let Some(file) = &self.agent_credential {
+            masters = masters.with_credential(Some(Credential::read(file).context("--agent_credential")?));
         }
-        Ok(plan)
+        if let Some(directory) = &self.agent_tls_dir {
+            masters = masters.with_network(add_tls(Seams::real().network, directory).context("--agent_tls_dir")?);
+        }
+        Ok(masters)
     }
 
     fn into_config(self) -> anyhow::Result<Config> {
@@ -406,6 +381,11 @@ impl Args {
         {
             anyhow::bail!("--cluster: list every master as host:port; a zk:// URL only identifies the leader");
         }
+        let cluster_for_agents = self
+            .cluster
+            .as_ref()
+            .map(|it| self.cluster_for_agents(it))
+            .transpose()?;
         let harness = std::env::current_exe().context("cannot find the path of this binary")?;
         let program = self.binary.unwrap_or_else(|| harness.clone());
         let directory = match self.work_dir {
@@ -440,14 +420,24 @@ impl Args {
             duration,
             leader_kills: self.leader_kills,
             seed: self.seed.unwrap_or_else(|| Seams::real().random_u64() >> 16),
-            faults: Vec::new(),
-            workloads: Vec::new(),
+            faults: self.faults,
+            workloads: self.workloads,
             faults_per_minute: self.faults_per_minute,
             history: self.history.unwrap_or_else(|| directory.join("history.jsonl")),
             directory,
             keep: self.keep,
             cluster: cluster.transpose()?,
             hook: self.hook,
+            all_faults: self.all_faults,
+            spares: self.spares,
+            lifecycle: self.lifecycle.then(|| {
+                let mut lifecycle = Lifecycle::new(self.operations, Duration::from_secs(self.settle_seconds));
+                lifecycle.image = self.image;
+                lifecycle
+            }),
+            partial: self.partial,
+            secure: self.secure.then_some(add_tls),
+            cluster_for_agents,
         })
     }
 }

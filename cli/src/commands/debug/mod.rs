@@ -88,7 +88,7 @@ pub(crate) fn main(args: Args) -> anyhow::Result<ExitCode> {
 
 async fn collect(masters: &MasterList, agents: Vec<String>) -> anyhow::Result<Bundle> {
     let operator = &Operator::new(masters, Encoding::Protobuf, masters.seams()).with_limit(PATIENCE);
-    let status = cluster_status::look(masters, &masters.seams()).await;
+    let status = cli_status::look(masters, &masters.seams()).await;
     let mut bundle = Bundle::new([status.lines(), status.problems.clone(), status.notes.clone()].concat());
     bundle.add("status.json".to_owned(), Ok(serde_json::to_vec(&status)?));
 

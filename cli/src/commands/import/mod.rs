@@ -259,7 +259,7 @@ async fn ask(operator: &Operator) -> anyhow::Result<Response> {
 
 /// `None`: there is no such file.
 pub(super) fn read_file(file: &Path) -> anyhow::Result<Option<Response>> {
-    let text = match user_file::read(file, user_file::Kind::Import) {
+    let text = match user_text::read(file, user_text::Kind::Import) {
         Ok(text) => text,
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(None),
         Err(error) => return Err(error).with_context(|| format!("cannot read {}", file.display())),

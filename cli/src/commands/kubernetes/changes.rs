@@ -2,7 +2,7 @@
 
 use anyhow::{Result, anyhow, ensure};
 use kubernetes_api::{Changes, Network};
-use user_file::Kind;
+use user_text::Kind;
 
 use super::kubelets::{megabytes, read};
 use super::spec::{PodNetwork, addon_set, attribute_map, program_flag};
@@ -41,7 +41,7 @@ pub(super) struct ChangeFlags {
     /// Comma-separated add-ons to remove: coredns, metrics-server, local-path, network-policy; replaces the earlier list
     #[arg(long = "disable_addons", value_name = "NAMES", value_delimiter = ',')]
     disabled_addons: Option<Vec<String>>,
-    /// Comma-separated add-ons to install, such as network-policy in a cluster from before 0.6.0
+    /// Comma-separated add-ons to install, such as network-policy
     #[arg(long = "enable_addons", value_name = "NAMES", value_delimiter = ',')]
     enabled_addons: Vec<String>,
 

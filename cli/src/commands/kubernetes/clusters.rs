@@ -151,7 +151,7 @@ impl Command {
             },
             Command::Status { name, output } => {
                 let overview = overview(client).await?;
-                match (output, overview.full(find(&overview, &name)?)) {
+                match (output, find(&overview, &name)?) {
                     (Form::Json, status) => say_json(&status),
                     (Form::Table, status) => write_lines(report::status(&status)).map(drop),
                 }

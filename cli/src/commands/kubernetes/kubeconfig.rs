@@ -8,7 +8,7 @@ use anyhow::{Context, Result, bail, ensure};
 use kubernetes_api::User;
 use kubernetes_manager::Client;
 use serde_json::{Value, json};
-use user_file::Kind;
+use user_text::Kind;
 
 use crate::commands::snapshot::target::Target;
 use crate::duration::MesosDuration;
@@ -96,7 +96,7 @@ fn rename(issued: &mut Value, context: &str) {
 }
 
 fn merge_into(path: &Path, issued: &Value) -> Result<()> {
-    let (text, path) = match user_file::read(path, Kind::Kubeconfig) {
+    let (text, path) = match user_text::read(path, Kind::Kubeconfig) {
         Err(error) if error.kind() == ErrorKind::NotFound => (String::new(), path.to_owned()),
         // A symbolic link stays one.
         read => (read?, path.canonicalize()?),

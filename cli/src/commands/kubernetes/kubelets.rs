@@ -6,8 +6,8 @@ use std::process::ExitCode;
 
 use anyhow::Context;
 use client::ExecutorConfig;
-use kubernetes::{KubeletsConfig, KubeletsOptions, MemoryAccounting, NodePrograms};
-use user_file::Kind;
+use kubernetes::{KubeletsConfig, MemoryAccounting, NodePrograms};
+use user_text::Kind;
 
 use crate::commands::{run_command, run_to_end};
 use crate::duration::MesosDuration;
@@ -122,7 +122,7 @@ pub(super) fn megabytes(text: &str) -> Result<u64, String> {
 
 pub(super) fn read(flag: &str, kind: Kind, path: Option<&Path>) -> anyhow::Result<Option<String>> {
     let text =
-        path.map(|path| user_file::read(path, kind).with_context(|| format!("{flag}: cannot read {}", path.display())));
+        path.map(|path| user_text::read(path, kind).with_context(|| format!("{flag}: cannot read {}", path.display())));
     text.transpose()
 }
 
@@ -139,13 +139,13 @@ impl KubeletsFlags {
         flags.into_iter().find_map(|(flag, is_given)| is_given.then_some(flag))
     }
 
-    pub(super) fn config(mut self) -> anyhow::Result<KubeletsOptions> {
+    pub(super) fn config(mut self) -> anyhow::Result<KubeletsConfig> {
         let bootstrap = self.machine.bootstrap_kubeconfig.take();
-        let mut options = KubeletsOptions::from(KubeletsConfig {
+        Ok(KubeletsConfig {
             extender_port: self.extender_port,
             attributes: self.attributes,
             bootstrap_kubeconfig: bootstrap
-                .context("--nodes=kubelets needs --bootstrap_kubeconfig so that kubelets can join")?,
+                .context("--nodes=kubelets, the default, needs --bootstrap_kubeconfig so that kubelets can join. A framework whose pods are Mesos tasks needs --nodes=tasks")?,
             executor: self.executor,
             programs: self.machine.programs(),
             cluster_dns: self.cluster_dns,
@@ -153,15 +153,14 @@ impl KubeletsFlags {
             kube_proxy_flags: self.kube_proxy_flags,
             container_megabytes: self.container_megabytes,
             drain_timeout: self.drain_timeout.0,
-        });
-        options.is_managed = self.managed;
-        options.programs_url = std::env::var("MESORAFT_PROGRAMS_URL").ok();
-        options.kubelet_flags = self.kubelet_flags;
-        options.memory_accounting = match self.memory_accounting {
-            Accounting::Requests => MemoryAccounting::Requests,
-            Accounting::Limits => MemoryAccounting::Limits,
-        };
-        Ok(options)
+            is_managed: self.managed,
+            programs_url: std::env::var("MESORAFT_PROGRAMS_URL").ok(),
+            kubelet_flags: self.kubelet_flags,
+            memory_accounting: match self.memory_accounting {
+                Accounting::Requests => MemoryAccounting::Requests,
+                Accounting::Limits => MemoryAccounting::Limits,
+            },
+        })
     }
 }
 

@@ -11,13 +11,13 @@ use clap::builder::BoolishValueParser;
 use clap::value_parser;
 use client::MasterList;
 use credentials::Credential;
-use detection::ZkUrl;
 use kubernetes_api::Manager;
 use kubernetes_manager::{BackupSchedule, Config, Service};
 use seams::Seams;
 use tls::Settings;
 use tls::pki::Authority;
-use user_file::Kind;
+use user_text::Kind;
+use zookeeper_protocol::ZkUrl;
 
 use super::members_file;
 use crate::backup_flags::BackupFlags;
@@ -155,7 +155,7 @@ impl Framework {
         if let Some(path) = path {
             self.file(
                 flag,
-                user_file::read(path, kind).with_context(|| format!("cannot read {}", path.display()))?,
+                user_text::read(path, kind).with_context(|| format!("cannot read {}", path.display()))?,
             );
         }
         Ok(())

@@ -36,7 +36,7 @@ const STANDBY_PORT: u16 = 10262;
 /// What runs pods.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub(crate) enum Nodes {
-    /// Agents run pods as Mesos tasks; needs no container runtime, but rejects many pod fields
+    /// Agents run pods as Mesos tasks; needs neither root nor containerd, but ignores or rejects many pod fields
     Tasks,
     /// A stock kubelet on each agent, with containerd, a pod network and kube-scheduler
     Kubelets,
@@ -90,7 +90,7 @@ pub(crate) struct Args {
     command: Option<Command>,
 
     /// How pods are run
-    #[arg(long = "nodes", value_name = "KIND", default_value = "tasks")]
+    #[arg(long = "nodes", value_name = "KIND", default_value = "kubelets")]
     nodes: Nodes,
 
     #[command(flatten)]
@@ -124,11 +124,11 @@ pub(crate) struct Args {
     #[arg(long = "scheduler_name", value_name = "NAME", default_value = "default-scheduler")]
     scheduler_name: String,
 
-    /// Address to listen on for the API server's logs and exec requests or, with --nodes=kubelets, for standbys
+    /// Address to listen on for standbys or, with --nodes=tasks, for the API server's logs and exec requests
     #[arg(long = "ip", value_name = "IP", default_value = "127.0.0.1")]
     ip: IpAddr,
 
-    /// Port to listen on at --ip [default: 10250, or 10262 with --nodes=kubelets]
+    /// Port to listen on at --ip [default: 10262, or 10250 with --nodes=tasks]
     #[arg(long = "port", value_name = "PORT")]
     port: Option<u16>,
 
@@ -243,7 +243,7 @@ pub(crate) fn main(args: Args, warnings: &[String]) -> anyhow::Result<ExitCode> 
         };
         match kubelets {
             None => kubernetes::run(config, seams, stop).await?,
-            Some(kubelets) => kubernetes::run_kubelets_with(config, kubelets, seams, stop).await?,
+            Some(kubelets) => kubernetes::run_kubelets(config, kubelets, seams, stop).await?,
         }
         Ok(ExitCode::SUCCESS)
     })

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use anyhow::{Result, bail};
-use kubernetes_api::{FullStatus, Overview, Phase, Version};
+use kubernetes_api::{Overview, Phase, Status, Version};
 use kubernetes_manager::{Client, Error};
 use tokio::time::{Instant, sleep, timeout};
 
@@ -46,9 +46,9 @@ impl Reporter {
 }
 
 /// The current step of an operation, and what it waits for.
-pub(crate) fn describe(full: &FullStatus) -> (Option<String>, Vec<String>) {
-    let causes = full.status.waits.iter().map(|wait| shown(&wait.to_string()));
-    (full.details.progress.as_deref().map(shown), causes.collect())
+pub(crate) fn describe(status: &Status) -> (Option<String>, Vec<String>) {
+    let causes = status.waits.iter().map(|wait| shown(&wait.to_string()));
+    (status.details.progress.as_deref().map(shown), causes.collect())
 }
 
 #[derive(Debug, clap::Args)]
@@ -95,10 +95,9 @@ fn step(overview: &Overview, name: &str, goal: Goal) -> Result<Step> {
             status.version
         );
     }
-    let full = overview.full(status);
-    let (step, mut causes) = describe(&full);
+    let (step, mut causes) = describe(status);
     let is_over = status.phase == Phase::Ready || (goal, status.phase) == (Goal::Serving, Phase::Degraded);
-    match &full.details.rollback {
+    match &status.details.rollback {
         Some(reason) if goal == Goal::Updated && status.phase != Phase::Upgrading => {
             bail!("the update was rolled back, because {}", shown(reason))
         }
@@ -111,14 +110,14 @@ fn step(overview: &Overview, name: &str, goal: Goal) -> Result<Step> {
     if !is_over {
         return Ok(Step::Pending(step, causes));
     }
-    let mut lines = vec![report::summary(&full)];
+    let mut lines = vec![report::summary(status)];
     if !status.waits.is_empty() {
         let subjects = Vec::from_iter(status.waits.iter().map(|wait| wait.subject.as_str())).join(", ");
         lines.push(shown(&format!(
             "still waiting for {subjects}; see `mesoraft kubernetes status {name}`"
         )));
     }
-    Ok(Step::Done([lines, report::warnings(&full)].concat()))
+    Ok(Step::Done([lines, report::warnings(status)].concat()))
 }
 
 impl FollowFlags {

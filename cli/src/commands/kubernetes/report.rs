@@ -1,6 +1,6 @@
 //! Clusters as text.
 
-use kubernetes_api::{Backups, Details, FullStatus, MemberStatus, Overview, Phase, Status};
+use kubernetes_api::{Backups, Details, MemberStatus, Overview, Phase, Status};
 
 use crate::output::{columns, fields, shown, time};
 
@@ -8,11 +8,11 @@ fn members(status: &Status) -> String {
     format!("{}/{} healthy", status.healthy_members(), status.wanted_members)
 }
 
-fn nodes(full: &FullStatus) -> String {
-    let Some(nodes) = full.node_counts() else {
+fn nodes(status: &Status) -> String {
+    let Some(nodes) = status.node_counts() else {
         return "unknown".to_owned();
     };
-    match full.status.phase {
+    match status.phase {
         Phase::Upgrading => format!("{}/{} ready, {} up to date", nodes.ready, nodes.wanted, nodes.current),
         _ => format!("{}/{} ready", nodes.ready, nodes.wanted),
     }
@@ -27,18 +27,18 @@ fn agents(status: &Status) -> String {
     }
 }
 
-pub(super) fn summary(full: &FullStatus) -> String {
-    let (status, phase) = (&full.status, full.phase());
+pub(super) fn summary(status: &Status) -> String {
+    let phase = status.phase();
     let Status { name, version, .. } = status;
     format!(
         "{name} is {phase}: Kubernetes {version}, members {}, nodes {}",
         members(status),
-        nodes(full)
+        nodes(status)
     )
 }
 
-pub(super) fn warnings(full: &FullStatus) -> Vec<String> {
-    let warnings = full.details.warnings.iter();
+pub(super) fn warnings(status: &Status) -> Vec<String> {
+    let warnings = status.details.warnings.iter();
     warnings.map(|warning| shown(&format!("warning: {warning}"))).collect()
 }
 
@@ -58,10 +58,10 @@ pub(super) fn list(overview: &Overview) -> Vec<String> {
     let row = |it: &Status| {
         [
             it.name.clone(),
-            overview.full(it).phase(),
+            it.phase(),
             it.version.to_string(),
             members(it),
-            nodes(&overview.full(it)),
+            nodes(it),
             it.roles.join(","),
             agents(it),
         ]
@@ -115,16 +115,16 @@ fn member(member: &MemberStatus, details: &Details) -> [String; 5] {
     ]
 }
 
-pub(super) fn status(full: &FullStatus) -> Vec<String> {
-    let (status, details) = (&full.status, &full.details);
+pub(super) fn status(status: &Status) -> Vec<String> {
+    let details = &status.details;
     let step = details.progress.as_ref().map(|step| format!("; {step}"));
     let mut sections = vec![fields([
         ("name", status.name.clone()),
-        ("phase", full.phase() + &step.unwrap_or_default()),
+        ("phase", status.phase() + &step.unwrap_or_default()),
         ("version", status.version.to_string()),
         ("members", members(status)),
         ("each with", details.member_size.clone()),
-        ("nodes", nodes(full)),
+        ("nodes", nodes(status)),
         ("roles", status.roles.join(",")),
         ("agents", agents(status)),
         ("API port", status.api_port.to_string()),
@@ -145,7 +145,7 @@ pub(super) fn status(full: &FullStatus) -> Vec<String> {
         ));
     }
     let waits = status.waits.iter().map(|wait| shown(&wait.to_string()));
-    let notes = Vec::from_iter(waits.chain(warnings(full)));
+    let notes = Vec::from_iter(waits.chain(warnings(status)));
     if !notes.is_empty() {
         sections.push(notes);
     }

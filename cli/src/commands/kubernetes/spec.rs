@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use kubernetes_api::{Network, Spec};
-use user_file::Kind;
+use user_text::Kind;
 
 use super::kubelets::{megabytes, read};
 use crate::duration::MesosDuration;

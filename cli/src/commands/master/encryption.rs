@@ -191,7 +191,6 @@ impl EncryptionFlags {
             api: protection(api.as_deref()),
             raft: protection(raft.as_deref()),
             raft_network: raft.clone().map(|network| network as Arc<dyn Network>),
-            certificate_warnings: Arc::new(move || api.iter().chain(&raft).flat_map(|port| port.warnings()).collect()),
         };
         Ok((seams, Arc::new(source)))
     }

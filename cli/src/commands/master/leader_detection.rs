@@ -1,7 +1,7 @@
 //! The flags of the ZooKeeper-compatible port.
 
-use detection::ZnodePath;
 use master_server::DetectionConfig;
+use zookeeper_protocol::ZnodePath;
 
 use crate::flags::Declaration;
 

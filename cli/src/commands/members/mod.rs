@@ -6,7 +6,7 @@ mod table;
 use std::process::ExitCode;
 
 use clap::Subcommand;
-use cluster_status::ports::{self, Found, Port};
+use cli_status::ports::{self, Found, Port};
 use replicated_log::{Admin, AdminError, Control, ControlError, Members};
 use seams::Seams;
 

@@ -189,7 +189,6 @@ impl Run {
                     self.ended.insert(id);
                 }
             }
-            other => tracing::debug!(?other, "not shown"),
         }
         Ok(())
     }

@@ -153,19 +153,10 @@ impl<C: Command> Run<'_, C> {
                 false => private::create_directory(directory.path())?,
             }
         }
-        // For a leader of release 0.6.0, which has said nothing beforehand. A removed member needs an empty directory.
-        let retire = async |role: &Role| {
-            let master = machine.service(Role::Master)?;
-            if *role == Role::Master && master.has_data() {
-                master.stop().await?;
-                master.set_data_aside()?;
-            }
-            Ok(())
-        };
         let (join, claim) = (survey::request(machine, self.address, session)?, |role: &Role| {
             machine.service(role.clone())?.claim()
         });
-        let admission = session.enroll(join, &holders, claim, retire).await?;
+        let admission = session.enroll(join, &holders, claim).await?;
         for ((role, directory), bundle) in holders.iter().zip(&admission.bundles) {
             match role.is_service() {
                 true => machine

@@ -66,7 +66,7 @@ impl FleetFlags {
             .transpose()?;
         let former_ca = (self.former_ca_file.as_deref())
             .map(|file| {
-                user_file::read(file, user_file::Kind::Certificate).with_context(|| named("former_ca_file", file))
+                user_text::read(file, user_text::Kind::Certificate).with_context(|| named("former_ca_file", file))
             })
             .transpose()?;
         let restrictions = self.restrictions(&flags, &machine.service(Role::Master)?)?;
@@ -156,11 +156,11 @@ fn read_state(file: &Path) -> Result<(InitialState, BTreeMap<String, String>)> {
 
 fn read_credentials(file: &Path) -> Result<String> {
     credentials::Credentials::read(file)?;
-    Ok(user_file::read(file, user_file::Kind::Credentials)?)
+    Ok(user_text::read(file, user_text::Kind::Credentials)?)
 }
 
 fn read_acls(file: &Path) -> Result<Acls> {
-    Ok(Acls::parse(user_file::read(file, user_file::Kind::Acls)?.as_bytes())?)
+    Ok(Acls::parse(user_text::read(file, user_text::Kind::Acls)?.as_bytes())?)
 }
 
 impl Fleet {

@@ -280,7 +280,7 @@ impl Init<'_> {
     }
 
     fn given_key(&self) -> Result<Option<String>> {
-        let read = |file| user_file::read(file, user_file::Kind::SecretsKey);
+        let read = |file| user_text::read(file, user_text::Kind::SecretsKey);
         Ok(self.args.secrets_key.as_ref().map(read).transpose()?)
     }
 

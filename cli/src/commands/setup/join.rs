@@ -54,7 +54,7 @@ struct Join {
 pub(crate) fn main(mut args: Args) -> Result<ExitCode> {
     let text = match (&args.token_file, &args.token) {
         (Some(file), _) => Some(
-            user_file::read(file, user_file::Kind::FlagValue)
+            user_text::read(file, user_text::Kind::FlagValue)
                 .with_context(|| format!("--token_file={}", file.display()))?,
         ),
         (None, token) => token.as_ref().map(|it| it.expose_secret().to_owned()),

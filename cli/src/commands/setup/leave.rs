@@ -5,7 +5,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
-use enrollment::{Call, Denial, Inspection, Role, State};
+use enrollment::{Call, Inspection, Role, State};
 use replicated_log::{Admin, Members};
 use tokio::time::{Instant, sleep};
 
@@ -189,10 +189,7 @@ async fn are_live<const N: usize>(session: &Session, services: [&Service<'_>; N]
         // Without its address, it has to show that the original is absent.
         join.address = service.advertised_ip()?.filter(|_| can_listen);
         join.claims.push(claim);
-        let inspection: Inspection = match session.call(&Call::Inspect(join)).await? {
-            Err(Denial::Invalid(_)) => bail!("leaving needs release 0.7.0 or later on the masters"),
-            inspection => inspection?,
-        };
+        let inspection: Inspection = session.call(&Call::Inspect(join)).await??;
         match inspection.standings.first().map(|it| &it.state) {
             Some(State::Copy) => {
                 bail!("this machine is a clone of one that is running; add --force, which leaves that one alone")

@@ -78,7 +78,7 @@ impl Settings {
             if let Some(settings) = literal.filter(|it| is_installed || it.get("tls_dir").is_some()) {
                 return Ok(settings);
             }
-            let lines = settings_file::parse(&user_file::read(file, user_file::Kind::FlagValue)?);
+            let lines = settings_file::parse(&user_text::read(file, user_text::Kind::FlagValue)?);
             let repaired: Result<Vec<_>, _> = lines.into_iter().map(Line::repaired).collect();
             let mut settings = Settings {
                 own: repaired.map_err(anyhow::Error::msg)?.concat(),

@@ -3,7 +3,7 @@
 use std::net::Ipv4Addr;
 
 use anyhow::{Context, Result};
-use enrollment::{Call, Claim, Denial, Inspection, Join, Role, State, Trust};
+use enrollment::{Call, Claim, Inspection, Join, Role, Trust};
 
 use super::machine::Machine;
 use super::plan::{Cluster, Local, Locals, Origin, ROLES};
@@ -37,16 +37,7 @@ pub(super) async fn consult(
         claim.voucher.take_if(|_| local.origin == Origin::Left);
         join.claims.push(claim);
     }
-    let inspection: Inspection = match session.call(&Call::Inspect(join)).await? {
-        // Release 0.6.0 does not know the call. It rejects the join instead, or asks for new keys.
-        Err(Denial::Invalid(_)) => {
-            for local in locals.iter_mut().filter(|it| it.is_enrolled) {
-                local.standing.state = State::Live;
-            }
-            return Ok(Cluster::Reached(None));
-        }
-        inspection => inspection?,
-    };
+    let inspection: Inspection = session.call(&Call::Inspect(join)).await??;
     for (local, standing) in locals.iter_mut().zip(inspection.standings) {
         local.standing = standing;
     }

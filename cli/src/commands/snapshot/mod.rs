@@ -70,7 +70,7 @@ pub(crate) fn main(args: Args) -> anyhow::Result<ExitCode> {
 
 fn inspect(file: &Path, secrets_key: Option<&Path>) -> anyhow::Result<Report> {
     let keys = secrets_key.map_or_else(|| Ok(installed::masters_keys(Path::new("/"))), read_keys)?;
-    let found = inspect_snapshot(&mut user_file::open(file, user_file::Kind::Snapshot)?, &keys)?;
+    let found = inspect_snapshot(&mut user_text::open(file, user_text::Kind::Snapshot)?, &keys)?;
     match found.key.clone().filter(|_| secrets_key.is_some() && !found.is_opened) {
         Some(key) => Err(SnapshotFileError::NeedsKey(key).into()),
         None => Ok(Report::new(found)),

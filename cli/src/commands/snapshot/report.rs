@@ -137,15 +137,10 @@ mod tests {
     use super::*;
 
     fn report(known_committed: Option<u64>) -> Report {
-        let head = SnapshotHead {
-            cluster: "prod".to_owned(),
-            node_id: 2,
-            term: 7,
-            index: 1_234,
-            taken_at: 1_800_000_000_000_000,
-            known_committed,
-            version: "0.1.0".to_owned(),
-        };
+        let mut head = SnapshotHead::default();
+        (head.cluster, head.version) = ("prod".to_owned(), "0.1.0".to_owned());
+        (head.node_id, head.term, head.index) = (2, 7, 1_234);
+        (head.taken_at, head.known_committed) = (1_800_000_000_000_000, known_committed);
         let contents = Contents {
             agents: 5,
             ..Contents::default()

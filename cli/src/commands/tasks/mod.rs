@@ -156,7 +156,10 @@ async fn list(operator: &Operator, args: ListArgs) -> anyhow::Result<()> {
     if args.by_name {
         return args
             .view
-            .show(async || by_name::read(operator, &filter, limit).await, by_name::lines)
+            .show(
+                async || crate::views::list(operator, pages::path::TASKS_BY_NAME, &filter, limit).await,
+                by_name::lines,
+            )
             .await;
     }
     args.view

@@ -3,7 +3,7 @@
 use pages::ansi;
 use pages::page::{TaskItem, TaskPage};
 use pages::text::{self, absence, amount, amounts, bytes, constant, date, number};
-use pages::view::{Directory, List, Measurement, Pod, TaskCondition, TaskCounts, TaskRow, Workload};
+use pages::view::{Directory, List, Measurement, Pod, TaskCondition, TaskCounts, TaskRow};
 
 use crate::output::{columns, fields, from_now, listing, shown};
 
@@ -84,14 +84,9 @@ pub(crate) fn used(resource: &str, usage: Option<&Measurement>) -> String {
     usage.map_or_else(|| "-".to_owned(), |usage| text::used(resource, usage))
 }
 
-/// All measurements on the page of an agent or a framework.
-pub(crate) fn usages(workload: &Workload) -> Vec<&Measurement> {
-    workload
-        .task_conditions
-        .iter()
-        .flat_map(|task| &task.usage)
-        .chain(&workload.usage)
-        .collect()
+/// The measurements of these tasks.
+pub(crate) fn usages(tasks: &List<TaskItem>) -> Vec<&Measurement> {
+    tasks.items.iter().flat_map(|task| &task.condition.usage).collect()
 }
 
 /// `2 failed, 30 running`.
@@ -199,12 +194,10 @@ pub(crate) fn details(view @ TaskPage { condition, .. }: &TaskPage) -> Vec<Strin
         ]
         .map(Option::unwrap_or_default)
     });
-    // Masters up to 0.2.0 know nothing of pods.
-    let pod = condition.pod.clone().or_else(|| Pod::of_task(&task.id, &task.name));
     let mut parts = vec![
         head,
         columns(["time", "state", "reason", "message"], history),
-        pod.as_ref().map_or_else(|| log_tail(view), pod_details),
+        condition.pod.as_ref().map_or_else(|| log_tail(view), pod_details),
     ];
     parts.retain(|part| !part.is_empty());
     parts.join(&String::new())

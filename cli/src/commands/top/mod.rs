@@ -98,7 +98,13 @@ async fn read(operator: &Operator, subject: Subject, pause: Duration) -> anyhow:
             views::list(operator, path::TASKS, &filter(&search, with_ended), ROWS_MAX).await?,
         ),
         Subject::ByName { search, with_ended } => Content::Text(by_name::lines(
-            &by_name::read(operator, &filter(&search, with_ended), ROWS_MAX).await?,
+            &crate::views::list(
+                operator,
+                pages::path::TASKS_BY_NAME,
+                &filter(&search, with_ended),
+                ROWS_MAX,
+            )
+            .await?,
         )),
         Subject::Agents => Content::Text(agents::show::usage_table(
             &views::list(operator, path::AGENTS, &[DETAILS], ROWS_MAX).await?,

@@ -6,8 +6,9 @@ use std::ops::ControlFlow;
 
 use pages::ansi;
 use pages::page::{OverviewPage, TaskItem};
-use pages::text::{amount, count, printable, usage_notes, used};
+use pages::text::{amount, count, usage_notes, used};
 use pages::view::{List, Measurement, TaskRow, Usage};
+use user_text::printable;
 
 use crate::commands::tasks::table;
 use crate::output::fields;

@@ -7,7 +7,7 @@ use client::{Encoding, Operator};
 use credentials::{Credential, SecretString};
 use pages::text::{bytes, count};
 use seams::Seams;
-use zk_client::Node;
+use zookeeper_protocol::client::Node;
 
 use super::ensemble::Ensemble;
 use super::plan::{Plan, Scope, Tree, is_within};
@@ -75,10 +75,10 @@ impl Side {
             }
             return Ok(());
         };
-        let Some(room) = store::nodes(operator, "/", &[("depth", "0")]).await?.room else {
-            complain("warning: the limits of the store are not checked, because the masters are older than 0.4.0");
-            return Ok(());
-        };
+        let room = store::nodes(operator, "/", &[("depth", "0")])
+            .await?
+            .room
+            .context("the response lacks the limits of the store")?;
         rehearsal::check(plan, zxid, current, scope, &room).context("nothing was copied")
     }
 

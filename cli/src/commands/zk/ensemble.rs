@@ -5,7 +5,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, anyhow, bail, ensure};
 use credentials::{ExposeSecret, SecretString};
 use seams::Seams;
-use zk_client::{Code, Connection, Incoming, Mode, Node, Request, Response, Session};
+use zookeeper_protocol::client::{Call, Code, Connection, Incoming, Mode, Node, Response, Session};
 
 use super::plan::{Scope, Tree, is_within, prefixes};
 
@@ -32,7 +32,7 @@ pub(super) async fn reply(connection: &mut Connection) -> Result<Result<Response
     }
 }
 
-pub(super) async fn call(connection: &mut Connection, request: &Request<'_>) -> Result<Response> {
+pub(super) async fn call(connection: &mut Connection, request: &Call<'_>) -> Result<Response> {
     connection.send(request);
     Ok(reply(connection).await??)
 }
@@ -51,7 +51,7 @@ pub(super) fn rejected(path: &str, code: Code) -> anyhow::Error {
 
 /// Ends the session. A failure loses nothing: the session owns no nodes and will expire.
 pub(super) async fn close(mut connection: Connection) {
-    if let Err(error) = call(&mut connection, &Request::Close).await {
+    if let Err(error) = call(&mut connection, &Call::Close).await {
         tracing::debug!(%error, "cannot close the ZooKeeper session");
     }
 }
@@ -72,9 +72,9 @@ impl Ensemble {
     async fn connect_to(&self, server: &str) -> Result<Connection> {
         let mut connection = Connection::open(&*self.seams.network, server, &Session::new(SESSION_TIMEOUT)).await?;
         for digest in &self.digests {
-            call(&mut connection, &Request::Digest(digest.expose_secret())).await?;
+            call(&mut connection, &Call::Digest(digest.expose_secret())).await?;
         }
-        call(&mut connection, &Request::Sync("/")).await?;
+        call(&mut connection, &Call::Sync("/")).await?;
         Ok(connection)
     }
 
@@ -85,9 +85,9 @@ impl Ensemble {
         while !unread.is_empty() {
             let paths = unread.split_off(unread.len().saturating_sub(WINDOW));
             for path in &paths {
-                connection.send(&Request::GetData { path, watch: false });
-                connection.send(&Request::GetAcl(path));
-                connection.send(&Request::GetChildren { path, watch: false });
+                connection.send(&Call::GetData { path, watch: false });
+                connection.send(&Call::GetAcl(path));
+                connection.send(&Call::GetChildren { path, watch: false });
             }
             for path in paths {
                 let Some((node, children)) = receive_node(&mut connection, path).await? else {

@@ -11,7 +11,7 @@ mod store;
 use std::process::ExitCode;
 
 use clap::Subcommand;
-use detection::{InvalidPath, ZnodePath};
+use zookeeper_protocol::{InvalidPath, ZnodePath};
 
 use self::copy::{CopyFlags, Direction};
 use crate::credential::MasterFlags;

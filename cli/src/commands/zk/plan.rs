@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use zk_client::{Mode, Node};
+use zookeeper_protocol::client::{Mode, Node};
 
 /// The root, each further ancestor, and the path itself.
 pub(super) fn prefixes(path: &str) -> impl Iterator<Item = &str> {
@@ -157,7 +157,7 @@ fn merge_roots(source: &Node, destination: &Node, plan: &mut Plan) {
 
 #[cfg(test)]
 mod tests {
-    use zk_client::Acl;
+    use zookeeper_protocol::client::Acl;
 
     use super::*;
 

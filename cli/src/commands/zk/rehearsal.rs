@@ -3,7 +3,7 @@
 
 use anyhow::{Result, bail};
 use master_server::imported_node;
-use zk_client::{Node, Room};
+use zookeeper_protocol::client::{Node, Room};
 use zookeeper_server::describe_limit;
 use zookeeper_tree::{Announce, Batch, Code, Command, Effect, Import, Limits, Outcome};
 

@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 
 use anyhow::Result;
-use zk_client::{ANY_VERSION, Acl, Connection, Mode, Node, Request, Stat};
+use zookeeper_protocol::client::{ANY_VERSION, Acl, Call, Connection, Mode, Node, Stat};
 
 use super::ensemble::{Ensemble, WINDOW, close, rejected, reply};
 use super::plan::Plan;
@@ -31,7 +31,7 @@ pub(super) async fn write(ensemble: &Ensemble, plan: &Plan) -> Result<()> {
         writer
             .send(
                 path,
-                &Request::Delete {
+                &Call::Delete {
                     path,
                     version: ANY_VERSION,
                 },
@@ -50,7 +50,7 @@ pub(super) async fn write(ensemble: &Ensemble, plan: &Plan) -> Result<()> {
         writer
             .send(
                 path,
-                &Request::Create {
+                &Call::Create {
                     path,
                     data,
                     acl,
@@ -63,7 +63,7 @@ pub(super) async fn write(ensemble: &Ensemble, plan: &Plan) -> Result<()> {
     for nodes in plan.create.chunks(WINDOW).chain([plan.root.as_slice()]) {
         writer.drain(0).await?;
         for node in nodes {
-            writer.send(&node.path, &Request::GetAcl(&node.path)).await?;
+            writer.send(&node.path, &Call::GetAcl(&node.path)).await?;
         }
         for (node, current) in nodes.iter().zip(writer.drain(0).await?) {
             writer.raise_counters(node, current, &interim).await?;
@@ -75,7 +75,7 @@ pub(super) async fn write(ensemble: &Ensemble, plan: &Plan) -> Result<()> {
 }
 
 impl<'a> Writer<'a> {
-    async fn send(&mut self, path: &'a str, request: &Request<'_>) -> Result<()> {
+    async fn send(&mut self, path: &'a str, request: &Call<'_>) -> Result<()> {
         self.drain(WINDOW - 1).await?;
         self.connection.send(request);
         self.pending.push_back(path);
@@ -96,12 +96,12 @@ impl<'a> Writer<'a> {
         Ok(stats)
     }
 
-    async fn repeat(&mut self, path: &'a str, operations: &[Request<'_>], times: i32) -> Result<()> {
+    async fn repeat(&mut self, path: &'a str, operations: &[Call<'_>], times: i32) -> Result<()> {
         let per_multi = (MULTI_BYTES / (operations.len() * (OPERATION_BYTES + path.len()))).max(1);
         let times = usize::try_from(times).unwrap_or(0);
         for done in (0..times).step_by(per_multi) {
             let repeated = std::iter::repeat_n(operations, per_multi.min(times - done));
-            self.send(path, &Request::Multi(repeated.flatten().cloned().collect()))
+            self.send(path, &Call::Multi(repeated.flatten().cloned().collect()))
                 .await?;
         }
         Ok(())
@@ -111,20 +111,20 @@ impl<'a> Writer<'a> {
         let (path, version) = (&node.path, ANY_VERSION);
         let writes = node.stat.version.saturating_sub(current.version);
         if writes > 0 {
-            let set = |data| Request::SetData { path, data, version };
+            let set = |data| Call::SetData { path, data, version };
             self.repeat(path, &[set(None)], writes - 1).await?;
             self.send(path, &set(node.data.as_deref())).await?;
         }
         let child = format!("{}/{TEMPORARY_CHILD}", path.trim_end_matches('/'));
         let create_and_delete = [
-            Request::Create {
+            Call::Create {
                 path: &child,
                 data: None,
                 acl: &Acl::open(),
                 mode: Mode::Persistent,
                 sequential: false,
             },
-            Request::Delete { path: &child, version },
+            Call::Delete { path: &child, version },
         ];
         self.repeat(path, &create_and_delete, node.stat.sequence() - current.sequence())
             .await?;
@@ -134,7 +134,7 @@ impl<'a> Writer<'a> {
             } else {
                 interim
             };
-            self.send(path, &Request::SetAcl { path, acl }).await?;
+            self.send(path, &Call::SetAcl { path, acl }).await?;
         }
         Ok(())
     }

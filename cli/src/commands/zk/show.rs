@@ -6,7 +6,7 @@ use anyhow::{Result, ensure};
 use client::Operator;
 use pages::text::{bytes, duration};
 use pages::view::{List, ZkSession};
-use zk_client::{Mode, Node};
+use zookeeper_protocol::client::{Mode, Node};
 
 use super::store;
 use crate::output::{self, Form, columns, fields, from_now, listing, say_json, time, write_lines};

@@ -2,7 +2,7 @@
 
 use anyhow::Result;
 use client::Operator;
-use zk_client::{ImportBatch, Node, NodeBatch};
+use zookeeper_protocol::client::{ImportBatch, Node, NodeBatch};
 
 use super::plan::{Plan, Scope, Tree, prefixes};
 use crate::views;

@@ -72,7 +72,7 @@ fn three_good_replicas_are_healthy_and_tolerate_one_failure() {
 #[test]
 fn an_absent_replica_degrades_and_is_named() {
     let report = report(vec![
-        replica(1, "leader", 100),
+        with(1, "leader", 100, serde_json::json!({"silent": [2]})),
         absent("b:1"),
         replica(3, "follower", 100),
     ]);
@@ -102,12 +102,13 @@ fn masters_that_demand_a_credential_are_not_taken_for_dead() {
 
 #[test]
 fn a_leader_that_lost_its_majority_and_answers_nothing_does_not_count() {
-    let replicas = || vec![replica(1, "leader", 100), absent("b:1"), absent("c:1")];
-    let report = Report::new(replicas(), Err(failed("503")), None, Ok(Vec::new()));
+    let leader = |silent: &[u64]| with(1, "leader", 100, serde_json::json!({"silent": silent}));
+    let replicas = |silent| vec![leader(silent), absent("b:1"), absent("c:1")];
+    let report = Report::new(replicas(&[2, 3]), Err(failed("503")), None, Ok(Vec::new()));
     assert_eq!((report.exit_code(), report.leader.as_deref()), (2, None));
     assert!(report.problems[0].starts_with("no leader: 1 of 3 masters respond, 2 are needed"));
     // Another member that was not named answers the leader, or it could not have answered.
-    let report = Report::new(replicas(), Ok(Fleet::default()), None, Ok(Vec::new()));
+    let report = Report::new(replicas(&[2]), Ok(Fleet::default()), None, Ok(Vec::new()));
     assert_eq!((report.exit_code(), report.leader.as_deref()), (1, Some("a:1")));
 }
 
@@ -143,7 +144,7 @@ fn members_that_were_not_asked_count_as_the_leader_knows_them() {
 
 #[test]
 fn a_removed_master_counts_for_nothing() {
-    let two = serde_json::json!({"voters": {"1": "a:9", "2": "b:9"}, "silent": []});
+    let two = serde_json::json!({"voters": {"1": "a:9", "2": "b:9"}, "removed": [3]});
     let report = report(vec![
         with(1, "leader", 100, two.clone()),
         with(2, "follower", 100, two),
@@ -202,17 +203,28 @@ fn a_member_that_was_not_asked_counts_with_what_the_leader_relays() {
 
 #[test]
 fn each_group_of_findings_is_followed_by_its_entry_in_the_manual() {
-    let said = serde_json::json!({
-        "notices": ["the members have different settings, and any of them may lead: --acls"],
-        "warnings": ["a", "b"], "warning_topics": ["backups-fail", "backups-fail"],
-    });
-    let former = serde_json::json!({"warnings": ["b", "c"]});
+    let finding = |node_id, topic, severity, text| serde_json::json!({"node_id": node_id, "topic": topic, "severity": severity, "text": text});
+    let differing = "the members have different settings, and any of them may lead: --acls";
+    let of_leader = [
+        finding(1, "settings-differ-between-masters", "degraded", differing),
+        finding(1, "backups-fail", "warning", "a"),
+        finding(1, "backups-fail", "warning", "b"),
+    ];
+    let of_follower = [
+        finding(2, "backups-fail", "warning", "b"),
+        finding(2, "of-a-later-release", "warning", "c"),
+    ];
     let report = report(vec![
-        with(1, "leader", 100, said),
-        with(2, "follower", 100, former),
+        with(
+            1,
+            "leader",
+            100,
+            serde_json::json!({"findings": of_leader, "silent": [3]}),
+        ),
+        with(2, "follower", 100, serde_json::json!({"findings": of_follower})),
         absent("c:1"),
     ]);
-    let findings = report.findings().join("\n").replace(Topic::PAGE, "");
+    let findings = report.findings().join("\n").replace(FindingKind::PAGE, "");
     let expected = [
         "master a:1: the members have different settings, and any of them may lead: --acls",
         "  see #settings-differ-between-masters",

@@ -4,7 +4,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use anyhow::Result;
-use client::OperatorError;
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 use tokio::time::Instant;
@@ -61,11 +60,8 @@ impl Driver {
         struct Revoked {
             agent_ids: BTreeSet<String>,
         }
-        match self.shared.operator.get("/revoked-agents").await {
-            // Masters before 0.7.0.
-            Err(OperatorError::Refused { status: 404, .. }) => Ok(BTreeSet::new()),
-            body => Ok(serde_json::from_slice::<Revoked>(&body?)?.agent_ids),
-        }
+        let body = self.shared.operator.get("/revoked-agents").await?;
+        Ok(serde_json::from_slice::<Revoked>(&body)?.agent_ids)
     }
 
     pub(super) async fn observe(&mut self, record: &Record, fleet: &Fleet<'_>) -> Result<Observed> {

@@ -255,7 +255,7 @@ impl Builder<'_> {
         self.flag("service-account-issuer", format!("https://{full_name}"));
         let mut public_keys = String::new();
         for key in self.keys.accepted(|it| &it.service_account_key) {
-            public_keys += &rcgen::KeyPair::from_pem(key)?.public_key_pem();
+            public_keys += &crate::pki::public_key(key)?;
         }
         self.file("service-account-key-file", &public_keys);
         self.file("service-account-signing-key-file", &secrets.service_account_key);

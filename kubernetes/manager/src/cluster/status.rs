@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use kubernetes_api::{Backups, ComponentStatus, Database, Details, FullStatus, MemberStatus, Phase, Status};
+use kubernetes_api::{Backups, ComponentStatus, Database, Details, MemberStatus, Phase, Status};
 
 use crate::plan::Plan;
 use crate::plan::observed::Observed;
@@ -17,7 +17,7 @@ const MEMORY_KILL_SECONDS: u64 = 24 * 3600;
 const UNSERVED_SECONDS: std::ops::Range<u64> = 60..7 * 24 * 3600;
 const GROW: &str = "raise --member_memory with `mesoraft kubernetes update`";
 
-pub(super) fn full(record: &Record, observed: &Observed, plan: &Plan, backups: Option<Backups>) -> FullStatus {
+pub(super) fn full(record: &Record, observed: &Observed, plan: &Plan, backups: Option<Backups>) -> Status {
     let (status, mut details) = (status(record, observed, plan), Details::default());
     details.activity = record.activity();
     details.progress = progress(record, observed, &status);
@@ -54,7 +54,7 @@ pub(super) fn full(record: &Record, observed: &Observed, plan: &Plan, backups: O
         warnings.push("the old keys are still accepted; run `mesoraft kubernetes rotate` to remove them".to_owned());
     }
     details.backups = backups;
-    FullStatus::new(status, details)
+    Status { details, ..status }
 }
 
 fn lockout_warnings(record: &Record, observed: &Observed) -> Vec<String> {

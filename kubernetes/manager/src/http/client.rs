@@ -66,12 +66,9 @@ impl Client {
     /// Needs only the masters.
     pub async fn overview(&self) -> Result<Overview, Error> {
         match self.operator.get(OVERVIEW_PATH).await {
-            Ok(body) => serde_json::from_slice(&body)
+            Ok(body) => Overview::parse(&body)
                 .context("invalid response from the masters")
                 .map_err(Error::rejected),
-            Err(OperatorError::Refused { peer, status: 404, .. }) => Err(Error::Rejected(format!(
-                "{peer} does not serve {OVERVIEW_PATH}: this needs masters of mesoraft 0.3.0 or later"
-            ))),
             Err(error @ OperatorError::Refused { status, .. }) => Err(error_of(status, error.to_string())),
             Err(error) => Err(Error::Unavailable(format!("cannot query the masters: {error}"))),
         }
@@ -129,12 +126,7 @@ impl Client {
     /// A kubeconfig for somebody who is not an administrator.
     pub async fn kubeconfig_for(&self, name: &str, user: &User, valid_for: Duration) -> Result<String, Error> {
         let request = self.request(Verb::Kubeconfig, name, &[("seconds", valid_for.as_secs().to_string())]);
-        let kubeconfig = self.fetch(with_body(request, &json!(user))).await?;
-        // A manager of 0.3.0 ignores the body, and responds with an administrator's.
-        match serde_json::from_str::<Value>(&kubeconfig) {
-            Ok(file) if file["current-context"] == user.context(name) => Ok(kubeconfig),
-            _ => Err(Error::rejected("the active manager does not know --user; upgrade it")),
-        }
+        self.fetch(with_body(request, &json!(user))).await
     }
 
     /// Replaces the contents of `file` with a backup.

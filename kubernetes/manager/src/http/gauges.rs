@@ -1,22 +1,22 @@
 //! `/metrics`, in the Prometheus text format.
 
-use kubernetes_api::{Database, FullStatus, Phase};
+use kubernetes_api::{Database, Phase, Status};
 
 /// A cluster without a value has no sample.
-type Gauge = (&'static str, fn(&FullStatus) -> Option<u64>);
+type Gauge = (&'static str, fn(&Status) -> Option<u64>);
 
-fn largest(cluster: &FullStatus, value: fn(&Database) -> u64) -> Option<u64> {
+fn largest(cluster: &Status, value: fn(&Database) -> u64) -> Option<u64> {
     cluster.details.databases.iter().map(value).max()
 }
 
 const GAUGES: [Gauge; 14] = [
-    ("ready", |it| Some((it.status.phase == Phase::Ready).into())),
-    ("members_wanted", |it| Some(it.status.wanted_members as u64)),
-    ("members_healthy", |it| Some(it.status.healthy_members() as u64)),
-    ("nodes_wanted", |it| Some(it.status.nodes.wanted as u64)),
+    ("ready", |it| Some((it.phase == Phase::Ready).into())),
+    ("members_wanted", |it| Some(it.wanted_members as u64)),
+    ("members_healthy", |it| Some(it.healthy_members() as u64)),
+    ("nodes_wanted", |it| Some(it.nodes.wanted as u64)),
     ("nodes_ready", |it| Some(it.node_counts()?.ready as u64)),
-    ("waits", |it| Some(it.status.waits.len() as u64)),
-    ("certificates_expire_seconds", |it| Some(it.status.certificates_expire)),
+    ("waits", |it| Some(it.waits.len() as u64)),
+    ("certificates_expire_seconds", |it| Some(it.certificates_expire)),
     ("etcd_size_bytes", |it| largest(it, |it| it.size_mb << 20)),
     ("etcd_used_bytes", |it| largest(it, |it| it.used_mb << 20)),
     ("etcd_quota_bytes", |it| {
@@ -33,12 +33,12 @@ const GAUGES: [Gauge; 14] = [
     }),
 ];
 
-pub(super) fn text(is_active: bool, clusters: &[FullStatus]) -> String {
+pub(super) fn text(is_active: bool, clusters: &[Status]) -> String {
     let name = "mesoraft_kubernetes_manager_active";
     let mut text = format!("# TYPE {name} gauge\n{name} {}\n", u8::from(is_active));
     for (suffix, value) in GAUGES {
         let name = format!("mesoraft_kubernetes_cluster_{suffix}");
-        let sample = |it: &FullStatus| Some(format!("{name}{{name={:?}}} {}\n", it.status.name, value(it)?));
+        let sample = |it: &Status| Some(format!("{name}{{name={:?}}} {}\n", it.name, value(it)?));
         text += &format!("# TYPE {name} gauge\n");
         text.extend(clusters.iter().filter_map(sample));
     }

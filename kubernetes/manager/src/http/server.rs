@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use anyhow::{Context, ensure};
 use futures_util::future::BoxFuture;
-use kubernetes_api::{Access, Changes, FullStatus, RotatedKeys, Spec, Verb, Version};
+use kubernetes_api::{Access, Changes, RotatedKeys, Spec, Status, Verb, Version};
 use libprocess::percent::decode_query;
 use libprocess::{BodyStream, Headers, HttpRequest, HttpResponse, Limits, Message, Method, Server};
 use serde::de::DeserializeOwned;
@@ -127,21 +127,16 @@ impl Endpoints {
     }
 
     /// The clusters whose gauges the caller gets. A monitor may not view their statuses, which quote tasks.
-    async fn monitored(&self, request: &HttpRequest) -> Result<Vec<FullStatus>, HttpResponse> {
+    async fn monitored(&self, request: &HttpRequest) -> Result<Vec<Status>, HttpResponse> {
         let Ok(leadership) = self.service.leadership() else {
             return Ok(Vec::new());
         };
         let (overview, mut others) = (self.masters.overview(request).await?, leadership.statuses().await);
-        others.retain(|it| overview.cluster(&it.status.name).is_none());
+        others.retain(|it| overview.cluster(&it.name).is_none());
         if !others.is_empty() && !self.masters.allow_metrics(request).await {
             others.clear();
         }
-        Ok(overview
-            .clusters
-            .iter()
-            .map(|it| overview.full(it))
-            .chain(others)
-            .collect())
+        Ok(overview.clusters.iter().cloned().chain(others).collect())
     }
 
     async fn operate(

@@ -1,17 +1,14 @@
 //! A cluster's certificate authorities, in kubeadm's layout, and the credentials that they issue.
 
 mod keyring;
-mod users;
-
-use std::time::{Duration, UNIX_EPOCH};
 
 use anyhow::Result;
 use base64::prelude::{BASE64_STANDARD, Engine};
+use kubernetes::certificates::{Subject, new_key};
 use kubernetes_api::RotatedKeys;
-use rcgen::{
-    BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair,
-    KeyUsagePurpose,
-};
+use openssl::pkey::{PKey, Private};
+use openssl::rsa::Rsa;
+use openssl::x509::X509;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
@@ -20,8 +17,7 @@ use crate::store::keys::Key;
 
 /// Replacing an authority restarts every pod, so it outlives the cluster.
 pub(crate) const AUTHORITY_SECONDS: u64 = 50 * 365 * 24 * 3600;
-/// Certificates are backdated for hosts whose clock is behind.
-const CLOCK_SKEW_SECONDS: u64 = 3600;
+const USER_KEY_BITS: u32 = 2048;
 /// The name that clients verify, at whichever address they reach an API server.
 pub(crate) const API_NAME: &str = "kubernetes";
 /// Bound to `cluster-admin`. Unlike with `system:masters`, RBAC and admission apply.
@@ -54,7 +50,7 @@ impl Secrets {
             kubernetes: Authority::generate("kubernetes")?,
             etcd: Authority::generate("etcd-ca")?,
             front_proxy: Authority::generate("front-proxy-ca")?,
-            service_account_key: KeyPair::generate()?.serialize_pem(),
+            service_account_key: pkcs8(&new_key()?)?,
             seed: Key::random(),
             key_name: first_key_name(),
             origin: None,
@@ -72,7 +68,7 @@ impl Secrets {
             next.front_proxy = Authority::generate(&format!("front-proxy-ca-{suffix}"))?;
         }
         if keys.service_account {
-            next.service_account_key = KeyPair::generate()?.serialize_pem();
+            next.service_account_key = pkcs8(&new_key()?)?;
         }
         if keys.secrets {
             (next.seed, next.key_name) = (Key::random(), suffix);
@@ -123,54 +119,57 @@ pub(crate) struct Authority {
     pub(crate) identity: Identity,
 }
 
-fn parameters(name: &str, hosts: &[&str], expires_at: u64) -> Result<CertificateParams> {
-    let mut parameters = CertificateParams::new(hosts.iter().map(|host| (*host).to_owned()).collect::<Vec<_>>())?;
-    parameters.distinguished_name = DistinguishedName::new();
-    parameters.distinguished_name.push(DnType::CommonName, name);
-    parameters.not_before = (UNIX_EPOCH + Duration::from_secs(crate::now().saturating_sub(CLOCK_SKEW_SECONDS))).into();
-    parameters.not_after = (UNIX_EPOCH + Duration::from_secs(expires_at)).into();
-    parameters.key_usages = vec![KeyUsagePurpose::DigitalSignature];
-    Ok(parameters)
+fn pkcs8(key: &PKey<Private>) -> Result<String> {
+    Ok(String::from_utf8(key.private_key_to_pem_pkcs8()?)?)
+}
+
+/// The public half of a key, both as PEM.
+pub(crate) fn public_key(key: &str) -> Result<String> {
+    Ok(String::from_utf8(
+        PKey::private_key_from_pem(key.as_bytes())?.public_key_to_pem()?,
+    )?)
 }
 
 impl Authority {
-    fn parameters(name: &str) -> Result<CertificateParams> {
-        let mut parameters = parameters(name, &[], crate::now() + AUTHORITY_SECONDS)?;
-        parameters.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-        parameters.key_usages.push(KeyUsagePurpose::KeyCertSign);
-        Ok(parameters)
-    }
-
     fn generate(name: &str) -> Result<Authority> {
-        let key = KeyPair::generate()?;
-        let certificate = Self::parameters(name)?.self_signed(&key)?.pem();
+        let (key, expires_at) = (new_key()?, crate::now() + AUTHORITY_SECONDS);
+        let certificate = Subject {
+            name,
+            groups: &[],
+            hosts: &[],
+            expires_at,
+        }
+        .authority(&key)?;
         Ok(Authority {
             name: name.to_owned(),
             identity: Identity {
-                certificate,
-                key: key.serialize_pem(),
+                certificate: String::from_utf8(certificate.to_pem()?)?,
+                key: pkcs8(&key)?,
             },
         })
     }
 
-    fn sign(&self, mut parameters: CertificateParams) -> Result<Identity> {
-        let issuer = Issuer::new(Self::parameters(&self.name)?, KeyPair::from_pem(&self.identity.key)?);
-        // Python's strict verification requires it.
-        parameters.use_authority_key_identifier_extension = true;
-        parameters.extended_key_usages.push(ExtendedKeyUsagePurpose::ClientAuth);
-        let key = KeyPair::generate()?;
+    fn certify(&self, subject: &Subject<'_>, key: &PKey<Private>) -> Result<String> {
+        let issuer = X509::from_pem(self.identity.certificate.as_bytes())?;
+        let signer = PKey::private_key_from_pem(self.identity.key.as_bytes())?;
+        Ok(String::from_utf8(subject.issue(key, &issuer, &signer)?.to_pem()?)?)
+    }
+
+    fn issue(&self, subject: &Subject<'_>) -> Result<Identity> {
+        let key = new_key()?;
         Ok(Identity {
-            certificate: parameters.signed_by(&key, &issuer)?.pem(),
-            key: key.serialize_pem(),
+            certificate: self.certify(subject, &key)?,
+            key: pkcs8(&key)?,
         })
     }
 
-    pub(crate) fn client(&self, user: &str, group: Option<&str>, expires_at: u64) -> Result<Identity> {
-        let mut parameters = parameters(user, &[], expires_at)?;
-        if let Some(group) = group {
-            parameters.distinguished_name.push(DnType::OrganizationName, group);
-        }
-        self.sign(parameters)
+    pub(crate) fn client(&self, name: &str, group: Option<&str>, expires_at: u64) -> Result<Identity> {
+        self.issue(&Subject {
+            name,
+            groups: group.as_slice(),
+            hosts: &[],
+            expires_at,
+        })
     }
 
     /// A client that may read the API servers' health endpoints.
@@ -178,10 +177,45 @@ impl Authority {
         self.client("mesoraft-probe", Some("system:monitoring"), expires_at)
     }
 
-    /// Also valid for a client, because etcd presents it to its peers and to itself.
     pub(crate) fn server(&self, name: &str, hosts: &[&str], expires_at: u64) -> Result<Identity> {
-        let mut parameters = parameters(name, hosts, expires_at)?;
-        parameters.extended_key_usages.push(ExtendedKeyUsagePurpose::ServerAuth);
-        self.sign(parameters)
+        self.issue(&Subject {
+            name,
+            groups: &[],
+            hosts,
+            expires_at,
+        })
+    }
+
+    /// For the kubeconfigs of people and their programs. The key is RSA, because the fabric8 client takes an EC key in PKCS#8
+    /// for RSA, and reads one in SEC1 only with BouncyCastle, which is an optional dependency.
+    pub(crate) fn user(&self, name: &str, groups: &[&str], expires_at: u64) -> Result<Identity> {
+        let key = Rsa::generate(USER_KEY_BITS)?;
+        Ok(Identity {
+            key: String::from_utf8(key.private_key_to_pem()?)?,
+            certificate: self.certify(
+                &Subject {
+                    name,
+                    groups,
+                    hosts: &[],
+                    expires_at,
+                },
+                &PKey::from_rsa(key)?,
+            )?,
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_certificate_has_a_long_name_and_all_groups() {
+        let (authority, name) = (Authority::generate("test").unwrap(), "ü".repeat(100));
+        let identity = authority.user(&name, &["dev", "ops"], crate::now()).unwrap();
+        let certificate = X509::from_pem(identity.certificate.as_bytes()).unwrap();
+        let subject = certificate.subject_name().entries();
+        let subject: Vec<_> = subject.map(|it| it.data().as_slice()).collect();
+        assert_eq!(subject, [name.as_bytes(), b"dev", b"ops"]);
     }
 }

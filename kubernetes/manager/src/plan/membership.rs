@@ -121,7 +121,7 @@ impl Planner<'_> {
             && self.state.voters().all(is_present)
             && reports.iter().all(|it| it.crashes == 0 && !it.has_lost_data);
         let remedy = match intact.count() > voters / 2 {
-            _ if is_moving => "they are restarting at new addresses, which needs mesoraft 0.6.0 on their agents",
+            _ if is_moving => "they are restarting at new addresses",
             false => "if they are lost for good, run `mesoraft kubernetes rebuild` with a survivor, or `restore`",
             true if reports.iter().any(|it| is_starved(it)) => {
                 "they ran out of memory, and get more if they cannot start"

@@ -14,7 +14,6 @@ use super::source::Source;
 
 /// The verified files of one version.
 #[derive(Debug)]
-#[non_exhaustive]
 pub struct Mirrored {
     /// The folder of the Kubernetes programs, including kubectl.
     pub programs: PathBuf,

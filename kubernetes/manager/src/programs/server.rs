@@ -24,7 +24,7 @@ const ACCEPT_BACKOFF: Duration = Duration::from_secs(1);
 
 pub(super) async fn serve(cache: Arc<Cache>, listener: TcpListener) {
     let mut connections = JoinSet::new();
-    let mut failures = recurring::RecurringBy::default();
+    let mut failures = seams::RecurringBy::default();
     loop {
         tokio::select! {
             accepted = listener.accept(), if connections.len() < CONNECTIONS_MAX => match accepted {

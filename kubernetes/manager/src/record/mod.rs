@@ -23,7 +23,6 @@ use crate::store::keys::{Key, Keys};
 
 /// The first byte of an encoded record. It keeps an older manager from leading, which would drop keys and settings.
 const FORMAT: u8 = 4;
-const FORMAT_OF_0_5: u8 = 3;
 const FORMAT_OF_0_3: u8 = 1;
 
 /// Not `Debug`: it holds private keys.
@@ -138,9 +137,7 @@ impl Record {
     }
 
     pub(crate) fn encode(&self, keys: &Keys) -> Result<Vec<u8>> {
-        let needs_0_6 = self.spec.network_policies || !self.state.former_addresses.is_empty();
-        let format = if needs_0_6 { FORMAT } else { FORMAT_OF_0_5 };
-        Ok([vec![format], keys.encrypt(&serde_json::to_vec(self)?)?].concat())
+        Ok([vec![FORMAT], keys.encrypt(&serde_json::to_vec(self)?)?].concat())
     }
 
     pub(crate) fn decode(bytes: &[u8], keys: &Keys) -> Result<Record> {
@@ -226,6 +223,7 @@ impl Record {
     /// The status without any observations.
     pub(crate) fn status(&self, phase: Phase) -> Status {
         Status {
+            details: Default::default(),
             name: self.spec.name.clone(),
             phase,
             version: self.state.version,

@@ -48,7 +48,7 @@ pub(crate) struct Keys(pub(crate) Vec<Key>);
 
 impl Keys {
     pub(crate) fn read(path: &Path) -> Result<Keys> {
-        let keys = credentials::parse_keys(&user_file::read(path, user_file::Kind::SecretsKey)?);
+        let keys = credentials::parse_keys(&user_text::read(path, user_text::Kind::SecretsKey)?);
         // Derived, because the masters decrypt with the same file whatever a framework puts into a task.
         let keys = keys
             .map_err(anyhow::Error::msg)?

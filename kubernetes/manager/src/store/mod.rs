@@ -8,8 +8,8 @@ mod session;
 use std::collections::BTreeSet;
 
 use anyhow::{Context, Result, bail};
-use kubernetes_api::{FullStatus, LEADER, MANAGERS, Manager, ROOT, STATUSES};
-use zk_client::{ANY_VERSION, Acl, Code, Mode, Request, Response};
+use kubernetes_api::{LEADER, MANAGERS, Manager, ROOT, STATUSES, Status};
+use zookeeper_protocol::client::{ANY_VERSION, Acl, Call, Code, Mode, Response};
 
 use self::keys::Keys;
 use self::session::Session;
@@ -31,8 +31,8 @@ fn paths(name: &str) -> [String; 2] {
     [RECORDS, STATUSES].map(|directory| format!("{directory}/{name}"))
 }
 
-fn set<'a>(path: &'a str, data: &'a [u8]) -> Request<'a> {
-    Request::SetData {
+fn set<'a>(path: &'a str, data: &'a [u8]) -> Call<'a> {
+    Call::SetData {
         path,
         data: Some(data),
         version: ANY_VERSION,
@@ -63,8 +63,8 @@ impl Store {
         Ok(store)
     }
 
-    fn create<'a>(&'a self, path: &'a str, data: &'a [u8], mode: Mode) -> Request<'a> {
-        Request::Create {
+    fn create<'a>(&'a self, path: &'a str, data: &'a [u8], mode: Mode) -> Call<'a> {
+        Call::Create {
             path,
             data: Some(data),
             acl: &self.acl,
@@ -74,7 +74,7 @@ impl Store {
     }
 
     /// `None` if the request fails with the `expected` code.
-    async fn unless(&self, expected: Code, request: Request<'_>) -> Result<Option<Response>> {
+    async fn unless(&self, expected: Code, request: Call<'_>) -> Result<Option<Response>> {
         match self.session.call(request).await? {
             Err(code) if code == expected => Ok(None),
             Err(Code::NO_AUTH) => bail!("{ROOT} belongs to managers with another --secrets_key"),
@@ -83,8 +83,7 @@ impl Store {
     }
 
     async fn get(&self, path: &str) -> Result<Option<Response>> {
-        self.unless(Code::NO_NODE, Request::GetData { path, watch: false })
-            .await
+        self.unless(Code::NO_NODE, Call::GetData { path, watch: false }).await
     }
 
     /// The names and data of a node's children.
@@ -92,7 +91,7 @@ impl Store {
         let mut children = Vec::new();
         for name in self
             .session
-            .call(Request::GetChildren { path, watch: false })
+            .call(Call::GetChildren { path, watch: false })
             .await??
             .children
         {
@@ -104,7 +103,7 @@ impl Store {
 
     /// Whether this manager is the active one, as confirmed by a quorum of the masters.
     pub(crate) async fn is_leader(&self) -> Result<bool> {
-        self.session.call(Request::Sync(ROOT)).await??;
+        self.session.call(Call::Sync(ROOT)).await??;
         self.appears_to_lead().await
     }
 
@@ -128,7 +127,7 @@ impl Store {
         let own = records.iter().flat_map(|record| paths(&record.spec.name));
         for path in own.chain(DIRECTORIES.map(str::to_owned)).collect::<Vec<_>>() {
             self.session
-                .call(Request::SetAcl {
+                .call(Call::SetAcl {
                     path: &path,
                     acl: &self.acl,
                 })
@@ -156,33 +155,29 @@ impl Store {
         self.children(RECORDS).await?.into_iter().map(decode).collect()
     }
 
-    pub(crate) async fn status(&self, name: &str) -> Result<FullStatus> {
+    pub(crate) async fn status(&self, name: &str) -> Result<Status> {
         let data = self.get(&paths(name)[1]).await?.and_then(|node| node.data);
         serde_json::from_slice(&data.unwrap_or_default()).with_context(|| format!("cannot read the status of '{name}'"))
     }
 
     /// Writes a record and its status in one transaction.
-    pub(crate) async fn save(&self, record: &Record, status: &FullStatus) -> Result<()> {
+    pub(crate) async fn save(&self, record: &Record, status: &Status) -> Result<()> {
         let (paths, data) = (
             paths(&record.spec.name),
             [record.encode(&self.keys)?, serde_json::to_vec(status)?],
         );
         let writes = [0, 1].map(|index| set(&paths[index], &data[index]));
-        if self
-            .unless(Code::NO_NODE, Request::Multi(writes.into()))
-            .await?
-            .is_none()
-        {
+        if self.unless(Code::NO_NODE, Call::Multi(writes.into())).await?.is_none() {
             let writes = [0, 1].map(|index| self.create(&paths[index], &data[index], Mode::Persistent));
-            self.unless(Code::NODE_EXISTS, Request::Multi(writes.into())).await?;
+            self.unless(Code::NODE_EXISTS, Call::Multi(writes.into())).await?;
         }
         Ok(())
     }
 
     /// Most changes leave the record, which is much larger, as it is.
-    pub(crate) async fn save_status(&self, status: &FullStatus) -> Result<()> {
+    pub(crate) async fn save_status(&self, status: &Status) -> Result<()> {
         self.session
-            .call(set(&paths(&status.status.name)[1], &serde_json::to_vec(status)?))
+            .call(set(&paths(&status.name)[1], &serde_json::to_vec(status)?))
             .await??;
         Ok(())
     }
@@ -191,17 +186,17 @@ impl Store {
         let paths = paths(name);
         let deletions = paths
             .iter()
-            .map(|path| Request::Delete {
+            .map(|path| Call::Delete {
                 path,
                 version: ANY_VERSION,
             })
             .collect();
-        self.unless(Code::NO_NODE, Request::Multi(deletions)).await.map(drop)
+        self.unless(Code::NO_NODE, Call::Multi(deletions)).await.map(drop)
     }
 
     /// Lets a standby take over at once.
     pub(crate) async fn close(&self) -> Result<()> {
-        self.session.call(Request::Close).await??;
+        self.session.call(Call::Close).await??;
         Ok(())
     }
 }

@@ -8,7 +8,8 @@ use client::MasterList;
 use seams::Network;
 use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep};
-use zk_client::{Code, Connection, Error, Incoming, Request, Response};
+use zookeeper_protocol::client::{Call, Code, Connection, Error, Incoming, Response};
+use zookeeper_protocol::codec::Malformed;
 
 use crate::Config;
 
@@ -29,14 +30,14 @@ pub(super) struct Session {
 
 struct Link {
     /// `None` once a request has failed with an unknown outcome. Its sender's copy of the records cannot be trusted then.
-    session: Option<zk_client::Session>,
+    session: Option<zookeeper_protocol::client::Session>,
     connection: Option<Connection>,
     attempts: usize,
     /// Of the connection, or of the last attempt.
     address: String,
 }
 
-async fn exchange(connection: &mut Connection, request: &Request<'_>) -> Result<Result<Response, Code>, Error> {
+async fn exchange(connection: &mut Connection, request: &Call<'_>) -> Result<Result<Response, Code>, Error> {
     connection.send(request);
     match connection.receive().await? {
         Incoming::Reply(Err(Code::SESSION_EXPIRED)) => Err(Error::Expired),
@@ -44,14 +45,14 @@ async fn exchange(connection: &mut Connection, request: &Request<'_>) -> Result<
             Err(Error::Closed)
         }
         Incoming::Reply(reply) => Ok(reply),
-        Incoming::Event(_) => Err(Error::Protocol("an event without a watch")),
+        Incoming::Event(_) => Err(Error::Protocol(Malformed("event, without a watch"))),
     }
 }
 
 impl Session {
     pub(super) fn new(config: &Config, credentials: Vec<String>) -> Session {
         let link = Link {
-            session: Some(zk_client::Session::new(TIMEOUT)),
+            session: Some(zookeeper_protocol::client::Session::new(TIMEOUT)),
             connection: None,
             attempts: 0,
             address: String::new(),
@@ -78,7 +79,7 @@ impl Session {
     }
 
     /// The outer error is the end of the session.
-    pub(super) async fn call(&self, request: Request<'_>) -> Result<Result<Response, Code>> {
+    pub(super) async fn call(&self, request: Call<'_>) -> Result<Result<Response, Code>> {
         let link = &mut *self.link.lock().await;
         let deadline = Instant::now() + RECONNECT_TIMEOUT;
         loop {
@@ -114,12 +115,16 @@ impl Session {
         }
     }
 
-    async fn connect(&self, address: &str, session: &mut zk_client::Session) -> Result<Connection, Error> {
+    async fn connect(
+        &self,
+        address: &str,
+        session: &mut zookeeper_protocol::client::Session,
+    ) -> Result<Connection, Error> {
         let mut connection = Connection::open(&*self.network, address, session).await?;
         session.clone_from(connection.session());
         for credential in &self.credentials {
-            let reply = exchange(&mut connection, &Request::Digest(credential)).await?;
-            reply.map_err(|_| Error::Protocol("a rejection of a digest credential"))?;
+            let reply = exchange(&mut connection, &Call::Digest(credential)).await?;
+            reply.map_err(|_| Error::Protocol(Malformed("reply to a digest credential")))?;
         }
         Ok(connection)
     }

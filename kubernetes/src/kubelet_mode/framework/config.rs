@@ -7,7 +7,7 @@ use std::time::Duration;
 use crate::kubelet_mode::node::{Bootstrap, NodePrograms};
 use crate::kubelet_mode::registration::Registration;
 
-/// The required part of [`KubeletsOptions`]. Settings of nodes take effect when a node is next started.
+/// Settings of [`run_kubelets`](crate::run_kubelets). Those of nodes take effect when a node is next started.
 #[derive(Clone, Debug)]
 pub struct KubeletsConfig {
     /// Port on 127.0.0.1 at which kube-scheduler asks.
@@ -30,25 +30,6 @@ pub struct KubeletsConfig {
     pub container_megabytes: u64,
     /// How long pods have to leave a machine that is drained, or due for maintenance.
     pub drain_timeout: Duration,
-}
-
-/// What a pod's task takes of an agent's memory.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
-pub enum MemoryAccounting {
-    /// The pod's requests. It may burst into free memory, up to its limits.
-    #[default]
-    Requests,
-    /// The pod's limits. The pods of a node cannot exceed their sum.
-    Limits,
-}
-
-/// Settings of [`run_kubelets_with`](crate::run_kubelets_with), made from a [`KubeletsConfig`].
-#[derive(Clone, Debug)]
-#[non_exhaustive]
-pub struct KubeletsOptions {
-    /// The required settings.
-    pub config: KubeletsConfig,
     /// Also applies to running nodes.
     pub memory_accounting: MemoryAccounting,
     /// The cluster has a manager, which names the nodes' programs and the API servers in a ConfigMap.
@@ -59,22 +40,20 @@ pub struct KubeletsOptions {
     pub kubelet_flags: Vec<String>,
 }
 
-impl From<KubeletsConfig> for KubeletsOptions {
-    fn from(config: KubeletsConfig) -> Self {
-        KubeletsOptions {
-            config,
-            memory_accounting: MemoryAccounting::default(),
-            is_managed: false,
-            programs_url: None,
-            kubelet_flags: Vec::new(),
-        }
-    }
+/// What a pod's task takes of an agent's memory.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum MemoryAccounting {
+    /// The pod's requests. It may burst into free memory, up to its limits.
+    #[default]
+    Requests,
+    /// The pod's limits. The pods of a node cannot exceed their sum.
+    Limits,
 }
 
-impl KubeletsOptions {
+impl KubeletsConfig {
     /// An invalid file must not stop the framework of a running cluster. Its kubelets report it too.
     pub(super) fn registration(&self) -> Registration {
-        let config = crate::parse_kubelet_config(self.config.kubelet_config.as_deref().unwrap_or_default());
+        let config = crate::parse_kubelet_config(self.kubelet_config.as_deref().unwrap_or_default());
         config
             .and_then(|it| Registration::new(&it, &self.kubelet_flags))
             .unwrap_or_else(|problem| {
@@ -88,13 +67,6 @@ impl KubeletsOptions {
         self.kubelet_flags
             .iter()
             .try_for_each(|flag| crate::check_kubelet_flag(flag))?;
-        self.config.check()
-    }
-}
-
-impl KubeletsConfig {
-    /// Errors: a sentence.
-    pub(crate) fn check(&self) -> Result<(), String> {
         self.programs
             .runtime_socket
             .to_str()
@@ -112,7 +84,7 @@ impl KubeletsConfig {
     /// Errors: a sentence.
     pub(super) fn read_bootstrap(&self) -> Result<String, String> {
         let path = self.bootstrap_kubeconfig.display();
-        let text = user_file::read(&self.bootstrap_kubeconfig, user_file::Kind::Kubeconfig)
+        let text = user_text::read(&self.bootstrap_kubeconfig, user_text::Kind::Kubeconfig)
             .map_err(|error| format!("cannot read the bootstrap kubeconfig {path}: {error}"))?;
         Bootstrap::parse(&text).map_err(|problem| format!("{path}: {problem}"))?;
         Ok(text)

@@ -18,10 +18,10 @@ use proto::v1::{Filters, OfferId, Request};
 use serde_json::{Value, json};
 use tokio::sync::{Mutex, Semaphore};
 
+use super::KubeletsConfig;
 use super::pod::PodName;
 use super::queue::Queue;
 use super::state::{Action, Input, LAST_QUESTION, NodeFacts, Removal, Standing};
-use super::{KubeletsConfig, KubeletsOptions};
 use crate::cluster::{Cluster, Slots, WriteError, limited};
 use crate::kubelet_mode::node::protocol::{Order, encode};
 use crate::kubelet_mode::registration::Registration;
@@ -90,7 +90,7 @@ pub(super) fn node_facts(node: &Node) -> NodeFacts {
 
 impl Effects {
     pub(super) fn new(
-        options: &KubeletsOptions,
+        options: &KubeletsConfig,
         nodes: Store<Node>,
         roles: Vec<String>,
         cluster: Cluster,
@@ -98,7 +98,7 @@ impl Effects {
         metrics: Metrics,
     ) -> Arc<Self> {
         Arc::new(Effects {
-            config: options.config.clone(),
+            config: options.clone(),
             registration: options.registration(),
             nodes,
             roles,

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use futures_util::StreamExt;
-use recurring::Recurring;
+use seams::Recurring;
 use seams::{Network, TokioNetwork};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep, timeout};

@@ -32,14 +32,14 @@ use kube::runtime::{WatchStreamExt, watcher};
 use kube::{Api, ResourceExt};
 use proto::v1::Label;
 use proto::v1::framework_info::{Capability, capability};
-use recurring::Recurring;
+use seams::Recurring;
 use seams::Seams;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep};
 
 use self::batch::Batch;
-pub use self::config::{KubeletsConfig, KubeletsOptions, MemoryAccounting};
+pub use self::config::{KubeletsConfig, MemoryAccounting};
 use self::effects::{Effects, node_facts};
 pub(crate) use self::extender::Extender;
 use self::pod::Facts;
@@ -50,7 +50,7 @@ use crate::copies::watched;
 use crate::identity::Identity;
 use crate::metrics::Metrics;
 use crate::names::ROLE;
-use crate::{Config, RunError, framework_info, nodes};
+use crate::{Config, RunError, framework_info, listing};
 
 /// How often the state looks at what waits for its time.
 const TICK: Duration = Duration::from_millis(50);
@@ -63,7 +63,7 @@ const REOFFER: &str = "mesoraft/reoffer";
 
 /// What a process has whether it leads or not.
 pub(crate) struct Kubelets {
-    options: KubeletsOptions,
+    options: KubeletsConfig,
     extender: Arc<Extender>,
     cluster: Cluster,
     budgets: Store<PodDisruptionBudget>,
@@ -74,7 +74,7 @@ pub(crate) struct Kubelets {
 impl Kubelets {
     /// Begins to watch; the copies are complete when this returns.
     pub(crate) async fn watch(
-        options: KubeletsOptions,
+        options: KubeletsConfig,
         extender: Arc<Extender>,
         cluster: Cluster,
         beside: &mut JoinSet<()>,
@@ -105,7 +105,7 @@ impl Kubelets {
         let mut beside = JoinSet::new();
         beside.spawn(follow_pods(
             self.cluster.clone(),
-            self.options.config.container_megabytes,
+            self.options.container_megabytes,
             sender.clone(),
         ));
         beside.spawn(follow_agents(
@@ -280,17 +280,17 @@ async fn follow_pods(cluster: Cluster, container_megabytes: u64, inputs: mpsc::S
 }
 
 async fn follow_agents(config: Config, seams: Seams, stored: Store<Node>, inputs: mpsc::Sender<Input>) {
-    let operator = nodes::operator(&config, seams);
+    let operator = listing::operator(&config, seams);
     let (mut given_up, mut trouble) = (BTreeSet::new(), Recurring::default());
     let mut agents = Arc::<Agents>::default();
     loop {
-        match nodes::list_agents(&operator).await {
+        match listing::list_agents(&operator).await {
             Ok(listed) => {
                 agents = Arc::new(listed.with_recovered(&agents));
                 if inputs.send(Input::Agents(Arc::clone(&agents))).await.is_err() {
                     return;
                 }
-                nodes::give_up_dead(&stored, &agents, &operator, &mut given_up).await;
+                listing::give_up_dead(&stored, &agents, &operator, &mut given_up).await;
             }
             Err(error) if trouble.is_due(Instant::now()) => tracing::warn!(%error, "cannot list the agents; retrying"),
             Err(error) => tracing::debug!(%error, "cannot refresh the agent list"),

@@ -21,7 +21,7 @@ use super::{Done, Framework};
 use crate::cluster::{Cluster, MANAGER, WriteError, limited};
 use crate::names::{MANAGED_BY, SELECTOR};
 use crate::pod::ports::Assigned;
-use crate::pod::{is_deleted, node, uid};
+use crate::task_mode::pod::{is_deleted, node, uid};
 
 /// How often Services are looked at.
 const LOOK_EVERY: Duration = Duration::from_millis(500);
@@ -230,7 +230,7 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::pod::sample;
+    use crate::task_mode::pod::sample;
 
     #[test]
     fn a_slice_leads_to_the_ports_that_the_pod_was_given() {

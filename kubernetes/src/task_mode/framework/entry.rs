@@ -9,9 +9,9 @@ use proto::v1::TaskStatus;
 use tokio::time::Instant;
 
 use crate::names::ContainerTask;
-use crate::pod::environment::Host;
-use crate::pod::status::{Known, Outlook, judge};
-use crate::pod::{Intent, intent, unfinished};
+use crate::task_mode::pod::environment::Host;
+use crate::task_mode::pod::status::{Known, Outlook, judge};
+use crate::task_mode::pod::{Intent, intent, unfinished};
 
 /// How often a kill is repeated until the container has ended.
 const KILL_AGAIN: Duration = Duration::from_secs(10);

@@ -12,10 +12,10 @@ use proto::v1::{Filters, FrameworkId, OfferId, TaskState, TaskStatus};
 
 use super::Framework;
 use crate::cluster::{Cluster, WriteError};
-use crate::placement::pool::Pool;
-use crate::pod::environment::Host;
-use crate::pod::task_group::{Group, group, limit};
-use crate::pod::{Intent, containers, title};
+use crate::pool::Pool;
+use crate::task_mode::pod::environment::Host;
+use crate::task_mode::pod::task_group::{Group, group, limit};
+use crate::task_mode::pod::{Intent, containers, title};
 
 /// A pod to be launched.
 #[derive(Debug)]

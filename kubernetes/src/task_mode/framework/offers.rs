@@ -14,11 +14,13 @@ use tokio::time::{Instant, sleep};
 use super::launch::{Batch, Order};
 use super::{Done, Framework};
 use crate::names::{Attempt, ROLE};
-use crate::placement::pool::Pool;
-use crate::placement::{Elsewhere, Placed, Surroundings, choose, explain, is_better_elsewhere, is_settled, owner};
 use crate::pod::demand::of_pod;
-use crate::pod::environment::Host;
-use crate::pod::{Intent, is_deleted, is_over, node};
+use crate::pool::Pool;
+use crate::task_mode::placement::{
+    Elsewhere, Placed, Surroundings, choose, explain, is_better_elsewhere, is_settled, owner,
+};
+use crate::task_mode::pod::environment::Host;
+use crate::task_mode::pod::{Intent, is_deleted, is_over, node};
 
 /// For how long an offer is not made again that suited nobody, while somebody waits.
 const REFUSE_SECONDS: f64 = 1.0;

@@ -14,10 +14,10 @@ use tokio::time::Instant;
 use super::entry::Entry;
 use super::{Done, Framework};
 use crate::cluster::WriteError;
-use crate::pod::environment::Host;
-use crate::pod::status::{DRAINED, Outlook, TIME_UP};
-use crate::pod::support::problems;
-use crate::pod::{is_deleted, is_gated, node, task_group, time_left, title, uid};
+use crate::task_mode::pod::environment::Host;
+use crate::task_mode::pod::status::{DRAINED, Outlook, TIME_UP};
+use crate::task_mode::pod::support::problems;
+use crate::task_mode::pod::{is_deleted, is_gated, node, task_group, time_left, title, uid};
 
 /// Pause before a request to an API server that does not answer is repeated.
 const RETRY: Duration = Duration::from_secs(1);

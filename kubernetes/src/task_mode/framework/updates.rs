@@ -31,7 +31,9 @@ impl Framework {
         for entry in self.entries.values_mut() {
             // A kill may have been lost with the old leader, if that was an unmodified one.
             entry.killed_at = None;
-            if entry.judge(&crate::pod::environment::Host::default()).1 == crate::pod::status::Outlook::Active {
+            if entry.judge(&crate::task_mode::pod::environment::Host::default()).1
+                == crate::task_mode::pod::status::Outlook::Active
+            {
                 open.extend(entry.open_tasks());
             }
         }

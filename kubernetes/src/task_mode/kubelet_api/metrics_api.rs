@@ -27,7 +27,7 @@ use super::{Kubelet, Refusal};
 use crate::cluster::{Cluster, WriteError, limited};
 use crate::config::Config;
 use crate::names::ContainerTask;
-use crate::pod::{containers, intent};
+use crate::task_mode::pod::{containers, intent};
 
 const VERSION: &str = "metrics.k8s.io/v1beta1";
 /// Service of the API; `docs/kubernetes/metrics.yaml` makes it.

@@ -26,7 +26,7 @@ use tokio::sync::watch;
 use crate::agents::Agents;
 use crate::cluster::{Cluster, WriteError, limited};
 use crate::names::{Attempt, ContainerTask};
-use crate::pod::{Intent, containers, intent, title};
+use crate::task_mode::pod::{Intent, containers, intent, title};
 use crate::{Config, RunError, server_tls as tls};
 pub(crate) use metrics_api::be_found;
 pub(crate) use usage::Usage;
@@ -156,7 +156,7 @@ impl Kubelet {
         let Some(Intent { attempt, agent_id, .. }) = intent(&pod) else {
             return Err(missing(format!("the pod {} has not been started", title(&pod))));
         };
-        let attempt = crate::pod::task_of(&pod, &attempt, container).attempt;
+        let attempt = crate::task_mode::pod::task_of(&pod, &attempt, container).attempt;
         let number = attempt.number.checked_sub(back).filter(|number| *number > 0);
         let number = number.ok_or_else(|| missing(format!("the pod {} was never restarted", title(&pod))))?;
         let agent = self.agent(&agent_id).ok_or_else(|| {

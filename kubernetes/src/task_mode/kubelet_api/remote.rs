@@ -18,7 +18,7 @@ use tokio::sync::mpsc;
 
 use super::logs::{self, Piece};
 use super::{Kubelet, Refusal};
-use crate::pod::probes::direct;
+use crate::task_mode::pod::probes::direct;
 
 const PROTOCOLS: [&str; 3] = ["v5.channel.k8s.io", "v4.channel.k8s.io", SILENT_PROTOCOL];
 /// The first one: it speaks of failures only.

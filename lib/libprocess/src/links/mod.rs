@@ -20,7 +20,7 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
-use recurring::RecurringBy;
+use seams::RecurringBy;
 use seams::Seams;
 use tokio::sync::{mpsc, oneshot};
 use tracing::{debug, warn};

@@ -19,7 +19,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use recurring::RecurringBy;
+use seams::RecurringBy;
 use seams::{BoxStream, Gate, Listener, Seams};
 use tokio::sync::oneshot;
 use tokio::task::{AbortHandle, Id, JoinHandle, JoinSet};

@@ -8,7 +8,6 @@ const SYN: u8 = 2;
 
 /// The headers of a packet. The ports have a meaning only in TCP and UDP.
 #[derive(Clone, Copy, Debug)]
-#[non_exhaustive]
 pub struct Packet {
     /// The sender.
     pub from: SocketAddrV4,

@@ -97,7 +97,7 @@ pub fn issue(folder: &Path, holder: &Holder, days: u32) -> Result<PathBuf, Error
     let mut made = Vec::new();
     for authority in std::iter::once(Authority::Api).chain(holder.has_raft_access.then_some(Authority::Raft)) {
         let own = authority.own(folder);
-        let trusted = context::read(&own.cert_file, user_file::Kind::Certificate)?;
+        let trusted = context::read(&own.cert_file, user_text::Kind::Certificate)?;
         made.push((authority, trusted, Signed::read(&own)?.issue(authority, holder, days)?));
     }
     for (authority, trusted, signed) in made {

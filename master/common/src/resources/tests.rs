@@ -422,7 +422,7 @@ proptest! {
         let resources = Resources::from_proto(&list).unwrap();
         let wire = resources.to_proto();
         prop_assert_eq!(&Resources::from_proto(&wire).unwrap(), &resources);
-        let stored = postcard::to_stdvec(&resources).unwrap();
+        let stored = postcard::to_vec(&resources).unwrap();
         prop_assert_eq!(postcard::from_bytes::<Resources>(&stored).unwrap(), resources);
     }
 

@@ -8,7 +8,6 @@ use crate::resources::Resources;
 
 /// Why an agent is never offered to a framework.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, thiserror::Error)]
-#[non_exhaustive]
 #[allow(missing_docs)]
 pub enum Obstacle {
     #[error("its offer constraints exclude them")]

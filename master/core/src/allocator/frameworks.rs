@@ -179,14 +179,6 @@ impl Allocator {
         self.requested = Requested::AllAgents;
     }
 
-    /// True when the framework is known.
-    pub fn knows_framework(&self, id: &FrameworkId) -> bool {
-        self.frameworks
-            .number(id)
-            .and_then(|number| self.frameworks.get(number))
-            .is_some_and(|f| f.facts.is_some())
-    }
-
     fn facts_mut(&mut self, number: u32) -> Option<&mut FrameworkFacts> {
         self.frameworks.get_mut(number)?.facts.as_mut()
     }

@@ -6,7 +6,6 @@ use super::Allocator;
 
 /// Figures of one role, without its sub-roles.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
-#[non_exhaustive]
 pub struct RoleStatistics {
     /// The largest fraction of any resource that is offered or allocated to it, divided by its weight.
     pub dominant_share: f64,

@@ -44,7 +44,6 @@ impl Message for Claim {
 
 /// The result of comparing a report from another address with the registry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Evidence {
     /// The sender has the agent's machine or its running tasks.
     Genuine,

@@ -16,7 +16,7 @@ mod connected;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use planted::{Bug, is_planted};
+use planted::Bug;
 use proto::internal::{ReconcileTasksMessage, ReregisterSlaveMessage};
 use proto::v1::task_status::{Reason, Source};
 use proto::v1::{self, TaskStatus};
@@ -36,8 +36,7 @@ pub struct Reregistration {
     /// The agent must not come back: ShutdownMessage with this text, nothing else.
     pub refuse: Option<String>,
     /// To be committed before the agent is answered.
-    #[expect(clippy::disallowed_types, reason = "a released field")]
-    pub command: Option<crate::CommandKind>,
+    pub command: Option<ReregisterAgent>,
     /// For SlaveReregisteredMessage: tasks known here that the agent must account for.
     pub reconcile: Vec<ReconcileTasksMessage>,
     /// Executors that the agent reports.
@@ -156,7 +155,7 @@ fn decide_returning(
     decision: &mut Reregistration,
 ) {
     let from_unreachable = registry.unreachable_agent(agent_id).is_some();
-    decision.command = Some(From::from(ReregisterAgent {
+    decision.command = Some(ReregisterAgent {
         agent_id: agent_id.clone(),
         returns_from: if from_unreachable {
             ReturnsFrom::Unreachable
@@ -170,7 +169,7 @@ fn decide_returning(
         executors_gone: Vec::new(),
         resent: Vec::new(),
         master_pid: master_pid.into(),
-    }));
+    });
 }
 
 fn unknown_frameworks(registry: &Registry, report: &ReregisterSlaveMessage) -> Vec<Encoded<v1::FrameworkInfo>> {
@@ -258,7 +257,7 @@ fn decide_admitted(
         && executors_gone.is_empty()
         && frameworks.is_empty();
     if !nothing_new {
-        decision.command = Some(From::from(ReregisterAgent {
+        decision.command = Some(ReregisterAgent {
             agent_id: agent.id.clone(),
             returns_from: ReturnsFrom::Admitted,
             facts: changed.then_some(facts),
@@ -268,7 +267,7 @@ fn decide_admitted(
             executors_gone,
             resent,
             master_pid: master_pid.into(),
-        }));
+        });
     }
     decision.reconcile = reconciliations(registry, &missing, &resend);
     decision.resend = resend;
@@ -335,10 +334,10 @@ impl Reregistration {
             self.add_late_launches(registry, agent, &tasks);
         }
         self.kill_again = kills_of(tasks);
-        if is_planted(Bug::LosePendingKill) {
+        if Bug::LosePendingKill.is_injected() {
             self.kill_again.clear();
         }
-        if is_planted(Bug::LoseLaunch) {
+        if Bug::LoseLaunch.is_injected() {
             self.resend.clear();
         }
     }
@@ -409,7 +408,7 @@ fn redeliverable(
     let mut groups: BTreeMap<(FrameworkId, TaskId), Vec<&Task>> = BTreeMap::new();
     for task in missing {
         let Some(launch) = &task.launch else { continue };
-        let may_start_twice = !deduplicates && launch.may_come_late(master_pid) && !is_planted(Bug::LaunchSentTwice);
+        let may_start_twice = !deduplicates && launch.may_come_late(master_pid) && !Bug::LaunchSentTwice.is_injected();
         if task.is_terminal() || may_start_twice {
             continue;
         }

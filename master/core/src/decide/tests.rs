@@ -80,7 +80,7 @@ fn decide(fixture: &Fixture, report: &ReregisterSlaveMessage, master: &str) -> R
 }
 
 fn reregister(decision: &Reregistration) -> &ReregisterAgent {
-    match decision.difference() {
+    match decision.command.as_ref() {
         Some(command) => command,
         other => panic!("{other:?}"),
     }
@@ -194,7 +194,7 @@ fn an_agent_that_deduplicates_gets_launches_again_from_anybody_behind_a_commit()
     for master in [MASTER_PID, OTHER_MASTER] {
         let decision = decide(&fixture, &report, master);
         assert_eq!(decision.resend.len(), 1);
-        let Some(command) = decision.difference().cloned() else {
+        let Some(command) = decision.command.as_ref().cloned() else {
             panic!("what the agent said before has to be committed first");
         };
         assert!(command.resent.is_empty(), "nobody has to remember who may have sent it");

@@ -10,6 +10,9 @@ use crate::timestamp::Timestamp;
 
 const LAST_FORMAT: u8 = 2;
 
+/// Why postcard cannot decode a slice.
+pub(crate) type Unreadable = postcard::DeserializerError<postcard::UnexpectedEnd, std::convert::Infallible>;
+
 impl Command {
     /// Its stored form.
     pub fn encode(&self) -> Bytes {
@@ -38,18 +41,18 @@ impl Command {
 
 pub(crate) fn encode(header: &[u8], format: u8, command: &impl Serialize) -> Bytes {
     const ALWAYS: &str = "postcard encodes all integers, texts, bytes and lists of known length";
-    let size = postcard::ser_flavors::Size::default();
-    let length: usize = postcard::serialize_with_flavor(command, size).expect(ALWAYS);
+    let length = postcard::serialized_size(command).expect(ALWAYS);
     let mut bytes = Vec::with_capacity(header.len() + 1 + length);
     bytes.extend_from_slice(header);
     bytes.push(format);
-    Bytes::from(postcard::to_extend(command, bytes).expect(ALWAYS))
+    postcard::to_extend(command, &mut bytes).expect(ALWAYS);
+    Bytes::from(bytes)
 }
 
 pub(crate) fn decode<'a, C>(
     bytes: &'a [u8],
     known: u8,
-    read: impl FnOnce(&mut postcard::Deserializer<'a, postcard::de_flavors::Slice<'a>>) -> postcard::Result<C>,
+    read: impl FnOnce(&mut postcard::Deserializer<'a, postcard::de_flavors::Slice<'a>>) -> Result<C, Unreadable>,
 ) -> Result<C, DecodeError> {
     let (&found, rest) = bytes.split_first().ok_or(DecodeError::Empty)?;
     if found != known {

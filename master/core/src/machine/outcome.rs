@@ -8,7 +8,6 @@ use crate::{AgentId, Effect, Event, ExecutorId, FrameworkId};
 
 /// Everything that follows from one applied command.
 #[derive(Clone, Debug, PartialEq)]
-#[non_exhaustive]
 pub struct Applied {
     /// For the caller.
     pub outcome: Outcome,
@@ -20,7 +19,6 @@ pub struct Applied {
 
 /// The answer to the caller, by command.
 #[derive(Clone, Debug, PartialEq)]
-#[non_exhaustive]
 pub enum Outcome {
     /// AnnounceLeader.
     LeaderAnnounced {

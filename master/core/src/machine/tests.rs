@@ -45,44 +45,44 @@ fn unknown_versions_and_kinds_are_errors() {
 }
 
 #[test]
-#[expect(clippy::disallowed_types, reason = "compares with the released encoding")]
-fn format_2_has_the_released_bytes_and_outcomes() {
-    use crate::command::{ExtendedCommand, ExtendedKind};
-    let providers = crate::Encoded::new(&Default::default());
-    for (kind, outcome) in [
+fn format_2_has_the_stored_bytes() {
+    let (agent_id, providers) = ("a".into(), crate::Encoded::new(&Default::default()));
+    let (settings, before) = (Default::default(), Timestamp(300));
+    let stored: [(CommandKind, &[u8]); 3] = [
         (
-            ExtendedKind::UpdateSettings(Default::default()),
-            crate::Outcome::RecoveryRecorded,
+            command::UpdateSettings { settings }.into(),
+            &[2, 7, 0, 0, 50, 232, 7, 232, 7, 128, 160, 6],
         ),
+        (command::PruneAgents { before }.into(), &[2, 7, 1, 172, 2]),
         (
-            ExtendedKind::PruneAgents(Timestamp(300)),
-            crate::Outcome::RecoveryRecorded,
+            command::UpdateProviders { agent_id, providers }.into(),
+            &[2, 7, 2, 1, b'a', 0],
         ),
-        (
-            ExtendedKind::UpdateProviders("a".into(), providers),
-            crate::Outcome::Rejected(crate::Rejection::AgentNotAdmitted("a".into())),
-        ),
-    ] {
-        let (old, new) = (
-            ExtendedCommand::new(Timestamp(7), kind.clone()),
-            Command::new(Timestamp(7), kind),
-        );
-        assert_eq!(new.encode_behind(b"h"), old.encode_behind(b"h"));
-        assert_eq!(Command::decode(&old.encode_behind(&[])), Ok(new));
-        assert_eq!(crate::Registry::default().apply_extended(&old).outcome, outcome);
+    ];
+    for (kind, bytes) in stored {
+        let command = Command::new(Timestamp(7), kind);
+        assert_eq!(command.encode(), bytes);
+        assert_eq!(Command::decode(bytes), Ok(command));
     }
 }
 
 #[test]
-#[expect(clippy::disallowed_types, reason = "compares with the released encoding")]
-fn format_1_has_the_released_tags() {
-    for (tag, name) in (0..).zip(crate::CommandKind::NAMES) {
-        // Some number of zeros is a payload of each kind.
-        let mut candidates = (0..100).map(|zeros| [vec![1, 7, tag], vec![0; zeros]].concat());
-        let old = candidates
-            .find_map(|bytes| crate::Command::decode(&bytes).ok())
-            .expect(name);
-        let new = Command::decode(&old.encode()).unwrap();
-        assert_eq!((new.kind.name(), new.encode_behind(&[])), (*name, old.encode()));
-    }
+fn format_1_has_the_stored_tags() {
+    // Each kind in the order of its tag, with the number of zeros that its empty payload has.
+    let stored = "AnnounceLeader:4 SubscribeFramework:1 UpdateFramework:1 RemoveFramework:2 AdmitAgent:8 \
+        ReregisterAgent:9 MarkAgentUnreachable:2 RemoveAgent:2 MarkAgentGone:1 UpdateAgent:5 LaunchTasks:5 \
+        UpdateTaskStatus:2 LoseTasks:6 AcknowledgeStatus:19 KillTask:3 RemoveExecutor:4 UpdateQuota:2 \
+        SetQuota:4 RemoveQuota:1 UpdateWeights:1 ApplyOperation:19 UpdateOperationStatus:2 \
+        AcknowledgeOperationStatus:18 DeactivateAgent:1 DrainAgent:3 ReactivateAgent:1 \
+        UpdateMaintenanceSchedule:1 StartMaintenance:1 StopMaintenance:1 ResizeVolume:19 ImportState:3 \
+        RaiseVersion:2 RestoreState:3 RecordRecovery:8";
+    let decoded = (0..34).map(|tag| {
+        let bytes = |zeros| [vec![1, 7, tag], vec![0; zeros]].concat();
+        let (zeros, command) = (0..100)
+            .find_map(|it| Some((it, Command::decode(&bytes(it)).ok()?)))
+            .unwrap();
+        assert_eq!(command.encode(), bytes(zeros));
+        format!("{}:{zeros}", command.kind.name())
+    });
+    assert_eq!(Vec::from_iter(decoded).join(" "), stored);
 }

@@ -48,7 +48,7 @@ impl Registry {
     pub(super) fn minted(&self, suffix: &str) -> String {
         let cluster = self.cluster();
         let id = cluster.id.as_deref().unwrap_or_default();
-        let is_unique = self.has(UNIQUE_IDS) && !planted::OperationBug::IdsRepeat.is_injected();
+        let is_unique = self.has(UNIQUE_IDS) && !planted::Bug::IdsRepeat.is_injected();
         let Some(leader) = (cluster.leader.as_ref()).filter(|_| is_unique && id.len() == UUID_CHARACTERS) else {
             return format!("{id}-{suffix}");
         };

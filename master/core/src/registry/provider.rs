@@ -23,7 +23,6 @@ const ENDED_OPERATIONS_MAX: usize = 256;
 
 /// A provider as its agent last reported it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Provider {
     /// Same as `info.id`.
     pub id: String,

@@ -4,7 +4,7 @@
 
 use std::sync::Arc;
 
-use planted::{Bug, is_planted};
+use planted::Bug;
 use serde::{Deserialize, Deserializer, Serialize};
 use xxhash_rust::xxh3::xxh3_128;
 
@@ -61,7 +61,7 @@ pub(crate) enum Record {
 impl Record {
     /// Appends the canonical encoding: equal records give equal bytes.
     pub(crate) fn encode_to(&self, bytes: &mut Vec<u8>) {
-        postcard::serialize_with_flavor(self, Appending(bytes)).expect(
+        postcard::to_extend(self, bytes).expect(
             "a record is made of integers, texts, bytes and lists of known length, which postcard always encodes",
         );
     }
@@ -87,27 +87,6 @@ impl Record {
         buffer.clear();
         self.encode_to(buffer);
         xxh3_128(buffer)
-    }
-}
-
-/// Postcard's output at the end of a buffer.
-struct Appending<'a>(&'a mut Vec<u8>);
-
-impl postcard::ser_flavors::Flavor for Appending<'_> {
-    type Output = ();
-
-    fn try_extend(&mut self, data: &[u8]) -> postcard::Result<()> {
-        self.0.extend_from_slice(data);
-        Ok(())
-    }
-
-    fn try_push(&mut self, data: u8) -> postcard::Result<()> {
-        self.0.push(data);
-        Ok(())
-    }
-
-    fn finalize(self) -> postcard::Result<()> {
-        Ok(())
     }
 }
 
@@ -194,7 +173,7 @@ impl Registry {
         let recorded_tasks = self
             .tasks
             .len()
-            .saturating_sub(is_planted(Bug::SnapshotSkipsTask).into());
+            .saturating_sub(Bug::SnapshotSkipsTask.is_injected().into());
         version
             .records()
             .chain([Record::Cluster(self.cluster().into())])

@@ -32,7 +32,6 @@ impl RelaySession {
 
 /// Why a relayed scheduler should get the framework.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub enum Claim {
     /// It subscribes, and replaces any other scheduler.
     Takeover,

@@ -12,7 +12,6 @@ use super::{
 
 /// Stored as one record, whose fields cannot change. New settings go into the cluster's extension.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct ClusterSettings {
     /// `None`: every agent is local.
     pub local_domain: Option<LocalDomain>,
@@ -22,7 +21,6 @@ pub struct ClusterSettings {
 
 /// The region whose agents are offered to every framework.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct LocalDomain {
     /// Its name.
     pub region: String,
@@ -45,7 +43,6 @@ impl LocalDomain {
 
 /// The most entries of each history; the oldest are forgotten.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct HistoryLimits {
     /// `--max_completed_frameworks`.
     pub completed_frameworks: usize,

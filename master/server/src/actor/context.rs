@@ -59,7 +59,7 @@ pub(crate) struct Context {
     /// Ends the long polls, which would delay the exit.
     pub(crate) stopping: tokio_util::sync::CancellationToken,
     /// Counts of the detection port, if it is open.
-    pub(crate) detection: Option<Arc<detection::Statistics>>,
+    pub(crate) detection: Option<Arc<zookeeper_server::Statistics>>,
     /// With `--zk_store`.
     pub(crate) store: Option<zookeeper_server::Store>,
     /// With `--follower_mode=relay`.

@@ -74,7 +74,7 @@ pub(crate) fn obstacle(context: &Context, registry: &Registry) -> Option<String>
         Some(_) => {
             "It began with another file than this master's --initial_state: restart the masters with that one".into()
         }
-        None if !is_awaited(context, registry) || planted::OperationBug::PartialRestore.is_injected() => return None,
+        None if !is_awaited(context, registry) || planted::Bug::RestoreServedInPart.is_injected() => return None,
         None => format!(
             "To finish it, restart a master with --initial_state and the same file{}",
             (context.expected_state.as_ref()).map_or_else(String::new, |it| format!(" ({it})"))

@@ -105,7 +105,7 @@ impl InitialState {
                 Err(error) => Err(unusable(error.to_string())),
             };
         }
-        let text = user_file::read(path, user_file::Kind::InitialState).map_err(|error| match error.kind() {
+        let text = user_text::read(path, user_text::Kind::InitialState).map_err(|error| match error.kind() {
             ErrorKind::InvalidData => unusable(error.to_string()),
             _ => unreadable(error),
         })?;
@@ -174,7 +174,7 @@ impl InitialState {
         if domain.is_some() {
             let mut settings = registry.settings();
             settings.local_domain.clone_from(&domain);
-            let command = Command::new(Timestamp::default(), UpdateSettings::new(settings));
+            let command = Command::new(Timestamp::default(), UpdateSettings { settings });
             registry.apply_command(Position::default(), &command);
         }
         Ok(InitialState(Content::Imported(Imported {

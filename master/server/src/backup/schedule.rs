@@ -15,7 +15,7 @@ use metrics::Sample;
 use seams::{Seams, stalls};
 use tokio::time::{Instant, sleep, timeout};
 
-use super::snapshot_file::{self, Head, current_snapshot, inspect_snapshot, read_head};
+use super::snapshot_file::{self, SnapshotHead, current_snapshot, inspect_snapshot, read_head};
 use crate::SecretsKeys;
 use crate::actor::Context;
 use crate::config::{ConfigError, MasterConfig};
@@ -36,7 +36,6 @@ const BUFFER_BYTES: usize = 1 << 20;
 
 /// Where and how often a master writes backups.
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub struct BackupSettings {
     /// `--backup_dir`.
     pub directory: PathBuf,
@@ -117,15 +116,16 @@ impl Backups {
     pub(crate) async fn run(self: Arc<Self>, context: Arc<Context>) {
         loop {
             // `init` stores the authority and then its identities after the first election. A restore needs both.
-            let is_complete =
-                |it: &(Head, Registry)| !context.config.has_identity || it.1.enrollment().identities().len() > 0;
+            let is_complete = |it: &(SnapshotHead, Registry)| {
+                !context.config.has_identity || it.1.enrollment().identities().len() > 0
+            };
             let Some((head, registry)) = current_snapshot(&context).await.ok().filter(is_complete) else {
                 sleep(QUORUM_RETRY_INTERVAL).await;
                 continue;
             };
             // The backups of another cluster are never deleted: they may be all that is left of it.
             let cluster = registry.cluster().id.as_deref().unwrap_or_default();
-            let prefix = format!("mesoraft-{cluster:.8}-node{}-", head.origin.node_id);
+            let prefix = format!("mesoraft-{cluster:.8}-node{}-", head.node_id);
             let (this, access_digest, began) = (self.clone(), head.access_digest, Instant::now());
             let saving = context
                 .seams
@@ -160,7 +160,7 @@ impl Backups {
     }
 
     /// Returns the time until the next one. The schedule follows the files, so restarts neither delay nor add any.
-    fn save_if_due(&self, prefix: &str, head: &Head, registry: &Registry) -> io::Result<Duration> {
+    fn save_if_due(&self, prefix: &str, head: &SnapshotHead, registry: &Registry) -> io::Result<Duration> {
         let BackupSettings {
             directory, interval, ..
         } = &self.settings;
@@ -169,7 +169,7 @@ impl Backups {
         let mut files = list(directory, prefix)?;
         drop(listing);
         let _writing = stalls::long_wait(STALLED, WRITE_TIME_MAX);
-        let now = UNIX_EPOCH + Duration::from_micros(head.origin.taken_at);
+        let now = UNIX_EPOCH + Duration::from_micros(head.taken_at);
         if let Err(error) = correct_times(&files, now) {
             tracing::warn!(%error, "cannot correct the times of backups that lie in the future");
         }
@@ -179,7 +179,7 @@ impl Backups {
             .and_then(|age| interval.checked_sub(age))
             .filter(|it| !it.is_zero());
         if let Some((newest, age)) = files.last().and_then(|it| Some((it, age(it)?))) {
-            self.state().newest = head.origin.taken_at.saturating_sub(age.as_micros() as u64);
+            self.state().newest = head.taken_at.saturating_sub(age.as_micros() as u64);
             // One that cannot be read has no use either.
             let stored = File::open(newest).ok().and_then(|mut it| read_head(&mut it).ok());
             let is_current = stored.is_some_and(|it| it.0.access_digest == head.access_digest);
@@ -187,10 +187,8 @@ impl Backups {
                 return Ok(time_left);
             }
         }
-        let time = pages::text::date(head.origin.taken_at)
-            .replace(" UTC", "Z")
-            .replace(' ', "T");
-        let (index, ending) = (head.origin.index, time_left.map_or(EXTENSION, |_| EXTRA));
+        let time = pages::text::date(head.taken_at).replace(" UTC", "Z").replace(' ', "T");
+        let (index, ending) = (head.index, time_left.map_or(EXTENSION, |_| EXTRA));
         // With the letter, it sorts after the names of releases up to 0.7.0, which begin with the year.
         let path = directory.join(format!("{prefix}i{index:012}-{}{ending}", time.replace(':', "")));
         let part = directory.join(format!(".{prefix}part"));
@@ -208,8 +206,8 @@ impl Backups {
             }
         }
         File::open(directory)?.sync_all()?;
-        self.state().newest = head.origin.taken_at;
-        tracing::info!(path = %path.display(), index = head.origin.index, "wrote a backup");
+        self.state().newest = head.taken_at;
+        tracing::info!(path = %path.display(), index = head.index, "wrote a backup");
         files.retain(|file| *file != path);
         let (extra, scheduled): (Vec<_>, Vec<_>) = files.into_iter().partition(|it| is_extra(it));
         let surplus = (scheduled.len() + usize::from(time_left.is_none())).saturating_sub(self.settings.kept);
@@ -282,7 +280,7 @@ fn list(directory: &Path, prefix: &str) -> io::Result<Vec<PathBuf>> {
     Ok(files)
 }
 
-fn write_verified(path: &Path, head: &Head, registry: &Registry, keys: &SecretsKeys) -> io::Result<File> {
+fn write_verified(path: &Path, head: &SnapshotHead, registry: &Registry, keys: &SecretsKeys) -> io::Result<File> {
     let mut options = File::options();
     let mut file = options
         .read(true)
@@ -330,13 +328,13 @@ mod tests {
 
     /// Takes a backup if it is due, and returns all names from the index on, by modification time.
     fn save(backups: &Backups, index: u64, hour: u64, access_digest: u64) -> Vec<String> {
-        let mut head = Head::default();
-        (head.origin.index, head.origin.taken_at, head.access_digest) = (index, hour * HOUR, access_digest);
+        let mut head = SnapshotHead::default();
+        (head.index, head.taken_at, head.access_digest) = (index, hour * HOUR, access_digest);
         backups.save_if_due("m-", &head, &Registry::default()).unwrap();
         let by_name = list(&backups.settings.directory, "m-").unwrap();
         assert!(by_name.is_sorted_by_key(|it| it.metadata().unwrap().modified().unwrap()));
         let describe = |file: &PathBuf| {
-            let index = read_head(&mut File::open(file).unwrap()).unwrap().0.origin.index;
+            let index = read_head(&mut File::open(file).unwrap()).unwrap().0.index;
             format!("{index}{}", if is_extra(file) { " extra" } else { "" })
         };
         by_name.iter().map(describe).collect()

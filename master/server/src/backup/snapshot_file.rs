@@ -52,38 +52,30 @@ pub struct SnapshotHead {
     pub known_committed: Option<u64>,
     /// Version of the program that wrote it.
     pub version: String,
-}
-
-/// The head as it is stored.
-#[derive(Default, Serialize, Deserialize)]
-pub(crate) struct Head {
-    #[serde(flatten)]
-    pub(crate) origin: SnapshotHead,
     /// A restore keeps the cluster version.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub(crate) holds_version: bool,
+    pub holds_version: bool,
     /// See [`enrollment::Directory::access_digest`].
     #[serde(default, skip_serializing_if = "is_zero")]
     pub(crate) access_digest: u64,
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    encryption: Option<Encryption>,
+    pub(crate) encryption: Option<Encryption>,
 }
 
 fn is_zero(number: &u64) -> bool {
     *number == 0
 }
 
-impl Head {
+impl SnapshotHead {
     /// For a file that the first of `keys` encrypts, if there is one.
-    fn new(origin: SnapshotHead, holds_version: bool, registry: &Registry, keys: &SecretsKeys, seams: &Seams) -> Head {
-        Head {
-            origin,
-            holds_version,
+    fn for_file(self, registry: &Registry, keys: &SecretsKeys, seams: &Seams) -> SnapshotHead {
+        SnapshotHead {
             access_digest: registry.enrollment().access_digest(),
             encryption: keys.first_id().map(|key| Encryption {
                 key: key.to_owned(),
                 salt: seams.random_uuid(),
             }),
+            ..self
         }
     }
 
@@ -149,7 +141,7 @@ impl From<SnapshotError> for SnapshotFileError {
 }
 
 /// This master's state, once it has applied all that was committed before the call. Errors: why that is not known.
-pub(crate) async fn current_snapshot(context: &Context) -> Result<(Head, Registry), &'static str> {
+pub(crate) async fn current_snapshot(context: &Context) -> Result<(SnapshotHead, Registry), &'static str> {
     if let Err(error) = context.log.read_barrier().await {
         tracing::debug!(%error, "a snapshot could not be confirmed");
         return Err("No quorum of masters responds, so this master's state may be stale");
@@ -166,8 +158,9 @@ pub(crate) async fn current_snapshot(context: &Context) -> Result<(Head, Registr
         taken_at: context.seams.clock.now_micros(),
         known_committed: None,
         version: crate::version::VERSION.to_owned(),
+        holds_version: !context.log.version_holders().is_empty(),
+        ..SnapshotHead::default()
     };
-    let holds_version = !context.log.version_holders().is_empty();
     let (registry, keys) = (published.registry.clone(), &context.config.secrets_keys);
     // A restore needs the key of the authority anyway.
     let of_authority = registry
@@ -176,13 +169,7 @@ pub(crate) async fn current_snapshot(context: &Context) -> Result<(Head, Registr
         .ok()
         .and_then(|it| keys.key_of(&it.sealed));
     let key = of_authority.or_else(|| crate::security::secrets::shared_key(context));
-    let head = Head::new(
-        origin,
-        holds_version,
-        &registry,
-        key.as_ref().unwrap_or(keys),
-        &context.seams,
-    );
+    let head = origin.for_file(&registry, key.as_ref().unwrap_or(keys), &context.seams);
     Ok((head, registry))
 }
 
@@ -194,7 +181,7 @@ pub fn write_snapshot(
     out: &mut dyn Write,
 ) -> io::Result<()> {
     write(
-        &Head::new(head.clone(), false, registry, keys, &Seams::real()),
+        &head.clone().for_file(registry, keys, &Seams::real()),
         registry,
         keys,
         out,
@@ -202,7 +189,12 @@ pub fn write_snapshot(
 }
 
 /// A head serves for one registry only, because its salt makes the nonces.
-pub(crate) fn write(head: &Head, registry: &Registry, keys: &SecretsKeys, out: &mut dyn Write) -> io::Result<()> {
+pub(crate) fn write(
+    head: &SnapshotHead,
+    registry: &Registry,
+    keys: &SecretsKeys,
+    out: &mut dyn Write,
+) -> io::Result<()> {
     let text = serde_json::to_vec(head)?;
     let length = u32::try_from(text.len()).map_err(io::Error::other)?;
     out.write_all(&MAGIC)?;
@@ -231,7 +223,7 @@ pub struct Inspection {
 
 /// Reads a snapshot to its end, checks it, and says what is in it. Takes little memory, however large it is.
 pub fn inspect_snapshot(input: &mut dyn Read, keys: &SecretsKeys) -> Result<Inspection, SnapshotFileError> {
-    let (head, text) = read_head(input)?;
+    let (mut head, text) = read_head(input)?;
     let (contents, is_opened) = match head.cipher(text, keys) {
         Ok(cipher) => {
             let mut registry = registry_in(input, cipher);
@@ -242,9 +234,12 @@ pub fn inspect_snapshot(input: &mut dyn Read, keys: &SecretsKeys) -> Result<Insp
     };
     expect_end(input)?;
     Ok(Inspection {
-        head: head.origin,
         contents,
-        key: head.encryption.map(|it| it.key),
+        key: head.encryption.take().map(|it| it.key),
+        head: SnapshotHead {
+            access_digest: 0,
+            ..head
+        },
         is_opened,
     })
 }
@@ -259,14 +254,14 @@ fn expect_end(input: &mut dyn Read) -> Result<(), SnapshotFileError> {
 /// Reads a whole snapshot into memory.
 pub fn read_snapshot(input: &mut dyn Read, keys: &SecretsKeys) -> Result<(SnapshotHead, Registry), SnapshotFileError> {
     let (head, mut registry) = open(input, keys)?;
-    Ok((head.origin, Registry::read_from(&mut registry)?))
+    Ok((head, Registry::read_from(&mut registry)?))
 }
 
 /// The head, and a reader of the registry.
 pub(crate) fn open<'a>(
     input: &'a mut dyn Read,
     keys: &SecretsKeys,
-) -> Result<(Head, Box<dyn Read + 'a>), SnapshotFileError> {
+) -> Result<(SnapshotHead, Box<dyn Read + 'a>), SnapshotFileError> {
     let (head, text) = read_head(input)?;
     let cipher = head.cipher(text, keys)?;
     Ok((head, registry_in(input, cipher)))
@@ -280,7 +275,7 @@ fn registry_in<'a>(input: &'a mut dyn Read, cipher: Option<Cipher>) -> Box<dyn R
 }
 
 /// Reads what stands before the registry. Returns the head's text too.
-pub(crate) fn read_head(input: &mut dyn Read) -> Result<(Head, Vec<u8>), SnapshotFileError> {
+pub(crate) fn read_head(input: &mut dyn Read) -> Result<(SnapshotHead, Vec<u8>), SnapshotFileError> {
     let mut magic = Vec::new();
     input.take(MAGIC.len() as u64).read_to_end(&mut magic)?;
     if magic != MAGIC {
@@ -303,7 +298,7 @@ pub(crate) fn read_head(input: &mut dyn Read) -> Result<(Head, Vec<u8>), Snapsho
             "the checksum of its header is wrong".to_owned(),
         ));
     }
-    match serde_json::from_slice::<Head>(&head) {
+    match serde_json::from_slice::<SnapshotHead>(&head) {
         Ok(parsed) if parsed.encryption.is_some() == (version == VERSION) => Ok((parsed, head)),
         Ok(_) => Err(SnapshotFileError::Damaged(format!(
             "its header does not fit format {version}"

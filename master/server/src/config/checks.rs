@@ -107,7 +107,7 @@ impl MasterConfig {
         Ok(())
     }
 
-    /// Rejects what is invalid. What release 0.3.0 ignored gets its default and a warning instead.
+    /// Rejects what is invalid.
     pub(crate) fn review(&mut self) -> Result<(), ConfigError> {
         self.validate()?;
         if self.replace_voter_after < Duration::from_secs(5) {
@@ -120,14 +120,9 @@ impl MasterConfig {
             return Err(ConfigError::new("domain", "must have a 'fault_domain'"));
         }
         if self.registry_gc_interval.is_zero() {
-            self.registry_gc_interval = MasterConfig::default().registry_gc_interval;
-            self.warnings
-                .push("--registry_gc_interval is ignored: it must be longer than 0".to_owned());
+            return Err(ConfigError::new("registry_gc_interval", "must be longer than 0"));
         }
-        if let Err(error) = self.first_weights() {
-            self.weights.clear();
-            self.warnings.push(format!("{error}; the flag is ignored"));
-        }
+        self.first_weights()?;
         let of_firewall = crate::http::check_firewall(&self.firewall);
         self.warnings
             .extend(of_firewall.map_err(|problem| ConfigError::new("firewall_rules", problem))?);

@@ -47,7 +47,7 @@ impl FromStr for RateLimits {
 
     fn from_str(text: &str) -> Result<RateLimits, String> {
         let json = if text.starts_with('/') {
-            user_file::read(text, user_file::Kind::RateLimits)
+            user_text::read(text, user_text::Kind::RateLimits)
                 .map_err(|error| format!("cannot read {text}: {error}"))?
         } else {
             text.into()

@@ -31,7 +31,7 @@ impl Whitelist {
     pub(crate) fn open(file: Option<&Path>) -> Result<Arc<Self>, ConfigError> {
         let whitelist = Arc::new(Whitelist::default());
         if let Some(file) = file {
-            let text = user_file::read(file, user_file::Kind::FlagValue);
+            let text = user_text::read(file, user_text::Kind::FlagValue);
             let text = text
                 .map_err(|error| ConfigError::new("whitelist", format!("cannot read {}: {error}", file.display())))?;
             whitelist.update(file, Ok(text));
@@ -46,7 +46,7 @@ impl Whitelist {
             context.log.describe(description.to_json());
             tokio::time::sleep(READ_INTERVAL).await;
             let (path, _waiting) = (file.clone(), seams::stalls::wait("reading --whitelist"));
-            let text = blocking.run(|| user_file::read(path, user_file::Kind::FlagValue)).await;
+            let text = blocking.run(|| user_text::read(path, user_text::Kind::FlagValue)).await;
             whitelist.update(&file, text.and_then(|text| text));
         }
     }

@@ -22,8 +22,8 @@ use master_core::registry::{Agent, AgentRecord};
 use pages::view::{Explanation, Filter, List, Named, OfferRecord, PastOffer, Pod, ReasonCount};
 
 use crate::actor::{self, Context};
-use crate::http::shared::visible::Visible;
 use crate::leadership::{Fate, Leadership};
+use crate::security::visible::Visible;
 pub(crate) use question::Question;
 use reason::Reason;
 use tally::Tally;

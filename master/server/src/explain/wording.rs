@@ -11,7 +11,7 @@ use pages::view::{Named, Verdict};
 
 use super::Reason;
 use super::question::Wanted;
-use crate::http::shared::visible::Visible;
+use crate::security::visible::Visible;
 
 /// One line of an explanation.
 pub(super) enum Row<'a> {

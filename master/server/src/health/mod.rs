@@ -4,21 +4,19 @@
 //! the web UI and the metrics differ only in how they collect its input. `monitor` collects it inside a master.
 //! Beside the verdict's findings, each master has those that it has `reported` by itself.
 
-mod compat;
 mod finding;
+mod kind;
 mod monitor;
 pub(crate) mod rejected_subscriptions;
 mod report;
 pub(crate) mod reported;
 pub(crate) mod samples;
 pub(crate) mod service;
-mod topic;
 mod verdict;
 
-pub use compat::Reported;
-pub use finding::Finding;
+pub use finding::{Finding, Reported};
+pub use kind::FindingKind;
 pub use monitor::CertificateSource;
 pub(crate) use monitor::{Monitor, Responses, own_report};
 pub use report::{Certificates, Member, Port, Report};
-pub use topic::Topic;
-pub use verdict::{Assessment, Kind, assess};
+pub use verdict::{Assessment, assess};

@@ -14,7 +14,7 @@ use serde::Deserialize;
 use tokio::io::AsyncWriteExt;
 use tokio::time::{sleep, timeout};
 
-use super::{Assessment, Certificates, Finding, Member, Port, Report, Reported, Topic, assess, service};
+use super::{Assessment, Certificates, Finding, FindingKind, Member, Port, Report, Reported, assess, service};
 use crate::actor::Context;
 use crate::security::exposure::Protection;
 
@@ -138,7 +138,6 @@ fn report_of(health: Health) -> Report {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Responses {
     pub(crate) present: BTreeMap<u64, Presence>,
-    /// Releases up to 0.2.0 are present without one.
     pub(crate) reports: BTreeMap<u64, Report>,
     /// They depend on the reader's rights, so [`Responses::collect`] has none.
     pub(crate) findings: BTreeMap<u64, Vec<Finding>>,
@@ -164,9 +163,8 @@ impl Responses {
     }
 
     /// Adds this master's [findings](super::reported::own).
-    pub(crate) fn add_own(&mut self, context: &Context, mut findings: Vec<Finding>) {
+    pub(crate) fn add_own(&mut self, context: &Context, findings: Vec<Finding>) {
         let node_id = context.config.node_id;
-        findings.retain(|it| !self.reports.get(&node_id).is_some_and(|report| report.repeats(it)));
         self.findings.insert(node_id, findings);
     }
 
@@ -200,7 +198,7 @@ impl Responses {
                 report.certificates_error = Some(error);
                 return None;
             }
-            let mut unknown = Finding::warning(Topic::Incomplete, format!("its findings are not known: {error}"));
+            let mut unknown = Finding::warning(FindingKind::Incomplete, format!("its findings are not known: {error}"));
             unknown.node_id = Some(node_id);
             Some((node_id, vec![unknown]))
         }));
@@ -280,6 +278,5 @@ async fn fetch_report(
     if status.node_id != node_id {
         return Err(FetchError::OtherMaster(status.node_id));
     }
-    let findings = status.reported.findings(node_id, Some(&status.health));
-    Ok((status.health, findings))
+    Ok((status.health, status.reported.findings))
 }

@@ -7,10 +7,10 @@ use std::time::Duration;
 
 use authorization::{Action, Rights};
 use libprocess::{Body, HttpRequest, HttpResponse, Upid};
-use pages::text::printable;
 use proto::v1::FrameworkInfo;
 use proto::v1::scheduler::{Call, call};
 use tokio::time::Instant;
+use user_text::printable;
 
 const KEPT: usize = 5;
 /// Longer than the backoff of any driver.

@@ -13,7 +13,6 @@ const PEERS_NAMED_MAX: usize = 5;
 /// One member, as far as an observer knows it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct Member {
     /// Raft node id.
     pub node_id: u64,
@@ -30,7 +29,7 @@ pub struct Member {
     pub leaderless: bool,
     /// Log entries that it is behind.
     pub lag: Option<u64>,
-    /// `None` for releases up to 0.2.0, which are assumed to be fine unless others cannot reach them.
+    /// `None` if it has not responded.
     pub health: Option<Report>,
     /// What it reports by itself, if it was asked.
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -52,7 +51,6 @@ impl Member {
 /// A master's own measurements.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct Report {
     /// Recent time of one sync of its log. A sync that hangs counts with its age.
     pub sync_micros: Option<u64>,
@@ -73,14 +71,6 @@ pub struct Report {
     pub(super) integrity: Integrity,
 }
 
-impl Report {
-    /// Whether the verdict derives the same from this report. Masters also warn of their certificates, for releases up to 0.2.0.
-    pub(crate) fn repeats(&self, finding: &Finding) -> bool {
-        let mut messages = self.certificates.iter().flat_map(Certificates::messages);
-        messages.any(|message| *message == finding.text)
-    }
-}
-
 fn is_intact(integrity: &Integrity) -> bool {
     *integrity == Integrity::default()
 }
@@ -88,7 +78,6 @@ fn is_intact(integrity: &Integrity) -> bool {
 /// A port of a master that can have TLS.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-#[non_exhaustive]
 pub enum Port {
     /// The HTTP port.
     Api,
@@ -98,7 +87,6 @@ pub enum Port {
 
 /// The certificates that one port uses.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Certificates {
     /// Which port.
     pub port: Port,

@@ -1,9 +1,9 @@
-//! The findings that a master reports by itself. A new one needs a line here, a [`Topic`] and an entry in the runbook.
+//! The findings that a master reports by itself. A new one needs a line here, a [`FindingKind`] and an entry in the runbook.
 
 use authorization::Rights;
 use seams::Peek;
 
-use super::{Finding, Topic};
+use super::{Finding, FindingKind};
 use crate::actor::Context;
 use crate::backup::completeness;
 use crate::leadership::agents::impaired;
@@ -20,9 +20,9 @@ const PAUSED: &str =
 struct Warnings(Vec<Finding>);
 
 impl Warnings {
-    fn add(&mut self, topic: Topic, warnings: impl IntoIterator<Item = String>) {
+    fn add(&mut self, kind: FindingKind, warnings: impl IntoIterator<Item = String>) {
         self.0
-            .extend(warnings.into_iter().map(|text| Finding::warning(topic, text)));
+            .extend(warnings.into_iter().map(|text| Finding::warning(kind, text)));
     }
 }
 
@@ -32,8 +32,8 @@ pub(crate) fn own(context: &Context, rights: Option<&Rights>) -> Vec<Finding> {
     let incomplete = completeness::notice(context, &status, &context.published.load().registry);
     let of_log = context.log.notices().into_iter();
     let all = of_log
-        .map(|(matter, text)| Finding::problem(Topic::of_matter(matter), text))
-        .chain(incomplete.map(|text| Finding::problem(Topic::IncompleteRestore, text)))
+        .map(|(matter, text)| Finding::problem(FindingKind::of_matter(matter), text))
+        .chain(incomplete.map(|text| Finding::problem(FindingKind::IncompleteRestore, text)))
         .chain(rights.into_iter().flat_map(|rights| warnings(context, rights)));
     let node_id = Some(context.config.node_id);
     all.map(|it| Finding { node_id, ..it }).collect()
@@ -43,37 +43,51 @@ fn warnings(context: &Context, rights: &Rights) -> Vec<Finding> {
     let (published, excluded) = (context.published.load(), context.service.excluded.load());
     let (config, registry) = (&context.config, &published.registry);
     let mut all = Warnings::default();
-    all.add(Topic::Unsecured, exposure::warnings(config));
-    all.add(Topic::Unsecured, exposure::open_store(context));
-    all.add(Topic::Unsecured, context.weak_peers.load().warnings(config));
-    all.add(Topic::Migration, migration::warnings(context, rights));
-    all.add(Topic::AgentsImpaired, impaired::warning(context));
-    all.add(Topic::UnlimitedMemory, impaired::memory_warnings(context));
-    all.add(Topic::NoOffers, starvation::warnings(context, rights));
-    all.add(Topic::FrameworkAway, context.rejected_subscriptions.warnings(rights));
-    all.add(Topic::FrameworkIdentity, mistakes::warnings(context, rights));
-    for (topic, warning) in context.authentication.identities.survey.warnings(context, rights) {
-        all.add(topic, [warning]);
-    }
-    all.add(Topic::Isolation, config.local_clients().and_then(|it| it.warning()));
-    all.add(Topic::Load, context.overload.usage.warnings(registry, rights));
-    all.add(Topic::SettingsDiffer, agreement::warnings(context));
-    all.add(Topic::TwoClusters, context.log.other_cluster());
-    all.add(Topic::Zone, agreement::zone_warning(context));
-    all.add(Topic::SettingMistake, context.whitelist.warning());
-    all.add(Topic::SettingMistake, context.authentication.principals.warnings());
-    all.add(Topic::Authority, context.authentication.identities.warning());
+    all.add(FindingKind::Unsecured, exposure::warnings(config));
+    all.add(FindingKind::Unsecured, exposure::open_store(context));
+    all.add(FindingKind::Unsecured, context.weak_peers.load().warnings(config));
+    all.add(FindingKind::Migration, migration::warnings(context, rights));
+    all.add(FindingKind::AgentsImpaired, impaired::warning(context));
+    all.add(FindingKind::UnlimitedMemory, impaired::memory_warnings(context));
+    all.add(FindingKind::NoOffers, starvation::warnings(context, rights));
     all.add(
-        Topic::Authority,
+        FindingKind::FrameworkAway,
+        context.rejected_subscriptions.warnings(rights),
+    );
+    all.add(FindingKind::FrameworkIdentity, mistakes::warnings(context, rights));
+    for (kind, warning) in context.authentication.identities.survey.warnings(context, rights) {
+        all.add(kind, [warning]);
+    }
+    all.add(
+        FindingKind::Isolation,
+        config.local_clients().and_then(|it| it.warning()),
+    );
+    all.add(FindingKind::Load, context.overload.usage.warnings(registry, rights));
+    all.add(FindingKind::SettingsDiffer, agreement::warnings(context));
+    all.add(FindingKind::TwoClusters, context.log.other_cluster());
+    all.add(FindingKind::Zone, agreement::zone_warning(context));
+    all.add(FindingKind::SettingMistake, context.whitelist.warning());
+    all.add(
+        FindingKind::SettingMistake,
+        context.authentication.principals.warnings(),
+    );
+    all.add(FindingKind::Authority, context.authentication.identities.warning());
+    all.add(
+        FindingKind::Authority,
         context.authentication.identities.rotation.warning(rights),
     );
-    all.add(Topic::FrameworkAway, excluded.frameworks.clone());
-    all.add(Topic::AgentsUnregistered, excluded.strangers.clone());
-    all.add(Topic::SettingMistake, config.warnings.iter().cloned());
-    all.add(Topic::SettingMistake, impaired::settings_warning(context));
-    all.add(Topic::Store, store::quota_warning(registry.zookeeper()));
-    all.add(Topic::Backup, context.backups.as_ref().and_then(|it| it.warning()));
-    all.add(Topic::CertificateExpiry, (config.encryption.certificate_warnings)());
-    all.add(Topic::Paused, context.log.autopilot().paused.then(|| PAUSED.to_owned()));
+    all.add(FindingKind::FrameworkAway, excluded.frameworks.clone());
+    all.add(FindingKind::AgentsUnregistered, excluded.strangers.clone());
+    all.add(FindingKind::SettingMistake, config.warnings.iter().cloned());
+    all.add(FindingKind::SettingMistake, impaired::settings_warning(context));
+    all.add(FindingKind::Store, store::quota_warning(registry.zookeeper()));
+    all.add(
+        FindingKind::Backup,
+        context.backups.as_ref().and_then(|it| it.warning()),
+    );
+    all.add(
+        FindingKind::Paused,
+        context.log.autopilot().paused.then(|| PAUSED.to_owned()),
+    );
     all.0
 }

@@ -3,33 +3,8 @@
 use authorization::Rights;
 use metrics::Sample;
 
-use super::{Kind, Port, Topic, own_report, reported};
+use super::{FindingKind as Kind, Port, own_report, reported};
 use crate::actor::Context;
-
-/// Each kind of finding with its name in metrics.
-const KINDS: [(Kind, &str); 21] = [
-    (Kind::NoFailover, "no_failover"),
-    (Kind::EvenVoters, "even_voters"),
-    (Kind::Down, "down"),
-    (Kind::DiskFull, "disk_full"),
-    (Kind::DiskHangs, "disk_hangs"),
-    (Kind::NoLeaderContact, "no_leader_contact"),
-    (Kind::Lag, "lag"),
-    (Kind::Unreachable, "unreachable"),
-    (Kind::CertificateDefect, "certificate_defect"),
-    (Kind::CertificateWarning, "certificate_warning"),
-    (Kind::Stuck, "stuck"),
-    (Kind::PortUnreachable, "port_unreachable"),
-    (Kind::AgentsUnreachable, "agents_unreachable"),
-    (Kind::DriversUnreachable, "drivers_unreachable"),
-    (Kind::AgentsImpaired, "agents_impaired"),
-    (Kind::HostWarning, "host_warning"),
-    (Kind::Damaged, "damaged"),
-    (Kind::Repaired, "repaired"),
-    (Kind::StateDisputed, "state_disputed"),
-    (Kind::PeerCertificate, "peer_certificate"),
-    (Kind::AgentsUnregistered, "agents_unregistered"),
-];
 
 pub(crate) fn collect(context: &Context) -> Vec<Sample> {
     let (report, verdict) = (own_report(context), context.health.assessment.load());
@@ -43,16 +18,16 @@ pub(crate) fn collect(context: &Context) -> Vec<Sample> {
         Sample::gauge("raft/recent_repairs", report.integrity.repairs.len() as f64),
     ];
     let mut push = |name: String, value| samples.push(Sample::gauge(name, value));
-    for (kind, name) in KINDS {
+    for kind in Kind::of_verdict() {
         let count = verdict.findings.iter().filter(|finding| finding.kind == kind).count();
-        push(format!("raft/health/{name}/findings"), count as f64);
+        push(format!("raft/health/{}/findings", kind.name()), count as f64);
     }
     // A count names nobody, so it needs no rights.
     let own = reported::own(context, Some(&Rights::default()));
-    let all = Vec::from_iter(own.iter().filter(|it| !report.repeats(it)).chain(&verdict.findings));
-    for topic in Topic::ALL {
-        let count = all.iter().filter(|finding| finding.topic == *topic).count();
-        push(format!("health/{}/findings", topic.anchor()), count as f64);
+    let all = Vec::from_iter(own.iter().chain(&verdict.findings));
+    for topic in std::collections::BTreeSet::from_iter(Kind::topics()) {
+        let count = all.iter().filter(|finding| finding.kind.topic() == topic).count();
+        push(format!("health/{topic}/findings"), count as f64);
     }
     for (peer, time) in &report.round_trip_micros {
         push(format!("raft/peer/{peer}/round_trip_secs"), seconds(*time));

@@ -10,9 +10,9 @@ use std::collections::BTreeMap;
 use pages::text;
 use replicated_log::Repair;
 
-use super::Finding;
 use super::report::{Member, Port, Report};
 use super::service::{Defect, Voters};
+use super::{Finding, FindingKind as Kind};
 
 /// A follower this many log entries behind would take noticeable time to take part in a decision again.
 const LAG_MAX: u64 = 10_000;
@@ -20,91 +20,8 @@ const LAG_MAX: u64 = 10_000;
 /// `MesoraftDiskHangs` has the same limit.
 const SYNC_MICROS_MAX: u64 = 3_000_000;
 
-/// The kind of a finding.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
-pub enum Kind {
-    /// No majority without the leader could elect another.
-    NoFailover,
-    /// The last voter adds no tolerance.
-    EvenVoters,
-    /// A member does not respond, or its log has failed.
-    Down,
-    /// A member's disk is full.
-    DiskFull,
-    /// A member's sync does not return.
-    DiskHangs,
-    /// A member does not hear from the leader.
-    NoLeaderContact,
-    /// A member is far behind.
-    Lag,
-    /// A voter cannot reach other voters that are up.
-    Unreachable,
-    /// Peers reject a member's certificate.
-    CertificateDefect,
-    /// A certificate still works, but needs attention.
-    CertificateWarning,
-    /// A voter's event loop makes no progress.
-    Stuck,
-    /// The other voters cannot connect to a voter's HTTP or ZooKeeper port.
-    PortUnreachable,
-    /// A voter misses most agents while another does not, or the leader misses all.
-    AgentsUnreachable,
-    /// A voter misses most scheduler drivers while another does not.
-    DriversUnreachable,
-    /// No agent can start tasks.
-    AgentsImpaired,
-    /// A master, an agent or a framework works around a fault of its host, such as a silent name server.
-    HostWarning,
-    /// A member's data is damaged, and its repair is in progress or blocked.
-    Damaged,
-    /// A member's data was repaired within the last day.
-    Repaired,
-    /// The members' histories differ, or their states do and none has a majority.
-    StateDisputed,
-    /// The certificate of an agent or a client has expired, or expires soon.
-    PeerCertificate,
-    /// Agents respond to the leader, but do not register.
-    AgentsUnregistered,
-    /// A master reports it by itself, without a comparison to the others. Its topic says more.
-    Reported,
-}
-
-impl Kind {
-    /// What an operator can do about it.
-    pub fn advice(self) -> &'static str {
-        match self {
-            Kind::NoFailover => "Do not restart a master until the rest are healthy.",
-            Kind::EvenVoters => "Start another master with --join.",
-            Kind::Down => "Start it, or check the network. If its host is lost, replace the member.",
-            Kind::Damaged => "Repair is automatic. If it waits, remove the cause that it names.",
-            Kind::Repaired => "Check the disk and the memory of that host.",
-            Kind::StateDisputed => "Start the missing voters, and run `mesoraft members scrub`.",
-            Kind::DiskFull => "Free space on the disk of its --work_dir; it resumes automatically.",
-            Kind::DiskHangs => "Check the disk of its --work_dir.",
-            Kind::NoLeaderContact | Kind::Unreachable => "Check the network and TLS between their Raft ports.",
-            Kind::Stuck => "Check its load, and restart it if this lasts.",
-            Kind::PortUnreachable => "Check its firewall, its advertised address and its limit on open files.",
-            Kind::AgentsUnreachable => {
-                "Check that the agents run, and the firewall and MTU between them and this master."
-            }
-            Kind::DriversUnreachable => "Check the network between this master and the frameworks.",
-            Kind::AgentsImpaired => "Run `mesoraft explain` for each agent's reason.",
-            Kind::PeerCertificate => "Renew it on that host before a master restarts.",
-            Kind::AgentsUnregistered => "Check the agent's log, its --master and its credential, or mark it gone.",
-            Kind::HostWarning => "Check that host. The warning clears within a minute of the repair.",
-            Kind::Reported => "",
-            Kind::Lag => "If it does not catch up, check its disk and its network.",
-            Kind::CertificateDefect | Kind::CertificateWarning => {
-                "Replace the certificate files; they are reloaded without a restart."
-            }
-        }
-    }
-}
-
 /// The verdict.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Assessment {
     /// Those of the whole cluster first.
     pub findings: Vec<Finding>,
@@ -149,7 +66,7 @@ pub fn assess(leader: Option<u64>, members: &[Member]) -> Assessment {
         }
     }
     findings.extend(peer_certificates(members));
-    if !planted::PartialBug::BlindStatus.is_injected() {
+    if !planted::Bug::PartialBlindStatus.is_injected() {
         findings.extend(service_findings(leader, &up));
     }
 

@@ -136,7 +136,7 @@ impl Network for Reporting {
 }
 
 pub(crate) async fn master_over(seams: Seams, voters: u64, config: MasterConfig) -> Master {
-    let initial_cluster: BTreeMap<_, _> = (1..=voters).map(|id| (id, test_ports::free_port())).collect();
+    let initial_cluster: BTreeMap<_, _> = (1..=voters).map(|id| (id, local_cluster::ports::free_port())).collect();
     let config = MasterConfig {
         port: 0,
         raft_port: initial_cluster[&1],

@@ -35,7 +35,7 @@ use std::time::Duration;
 use credentials::sessions::Sessions;
 use master_core::Registry;
 use master_core::allocator::Allocator;
-use recurring::RecurringBy;
+use seams::RecurringBy;
 use tokio::time::Instant;
 
 use crate::actor::Context;

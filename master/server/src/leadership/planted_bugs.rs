@@ -1,4 +1,4 @@
-//! Wrong on purpose: the steps of those planted bugs that take more than their one line. Reached only behind `is_planted`, so an
+//! Wrong on purpose: the steps of those planted bugs that take more than their one line. Reached only behind `Bug::is_injected`, so an
 //! ordinary build has none of it.
 
 use libprocess::HttpResponse;

@@ -8,10 +8,10 @@ use std::time::Duration;
 use authorization::{Action, Rights};
 use master_core::Registry;
 use master_core::ids::FrameworkId;
-use pages::text::printable;
 use tokio::time::Instant;
+use user_text::printable;
 
-use crate::http::shared::visible::Visible;
+use crate::security::visible::Visible;
 
 const WINDOW: Duration = Duration::from_secs(5);
 /// In one window. Beyond it, the half with the fewest requests is forgotten.

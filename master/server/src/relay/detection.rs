@@ -4,11 +4,12 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use detection::{Announcement, Delegate, Limits, Server, Serving, Tree, ZnodePath};
 use proto::v1::MasterInfo;
 use seams::{BoxStream, Seams};
 use tokio::sync::watch;
+use zookeeper_protocol::ZnodePath;
 use zookeeper_server::Store;
+use zookeeper_server::{Announcement, Delegate, Limits, Server, Serving, Tree};
 
 use super::{PlainAccess, PlainPolicy};
 use crate::config::MasterConfig;
@@ -68,7 +69,7 @@ impl DetectionPort {
             policy: PlainPolicy::new(config, port),
             serves_all: config.relay.as_ref().is_some_and(|it| it.serves_store),
         };
-        let starting = Server::start_with_delegate(
+        let starting = Server::start(
             seams.clone(),
             address,
             LIMITS,

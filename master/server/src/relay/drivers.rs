@@ -275,11 +275,11 @@ impl Drivers {
 
     fn reject(&self, from: &Upid, message: &Message) {
         self.context.metrics.dropped_message();
-        self.context.config.audit_log.record(|| audit::Entry {
+        self.context.config.audit_log.record(|| authorization::audit::Entry {
             peer: message.peer.to_string(),
             call: "MESSAGE".to_owned(),
             object: serde_json::json!({"name": message.name, "from": from.to_string()}),
-            ..audit::Entry::default()
+            ..authorization::audit::Entry::default()
         });
     }
 

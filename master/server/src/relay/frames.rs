@@ -156,7 +156,7 @@ pub(super) enum Up {
     /// The scheduler has disconnected.
     #[prost(message, tag = "4")]
     Leave(()),
-    /// The relay has disconnected the scheduler, because its secret was removed. Leaders up to 0.5.0 close the tunnel.
+    /// The relay has disconnected the scheduler, because its secret was removed.
     #[prost(message, tag = "5")]
     Revoked(()),
 }

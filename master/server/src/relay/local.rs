@@ -13,7 +13,6 @@ use crate::config::MasterConfig;
 
 /// Settings of `--relay_local`.
 #[derive(Clone, Debug, Default)]
-#[non_exhaustive]
 pub struct LocalClients {
     /// The source addresses of this host's connections to the relay.
     pub addresses: Vec<IpAddr>,
@@ -66,7 +65,7 @@ impl LocalClients {
     pub(crate) fn lend_to_request(&self, context: &Context, request: &mut HttpRequest, is_call: bool) {
         let headers = &request.headers;
         // A proxy or a browser on this host acts for someone elsewhere.
-        let is_indirect = [audit::FORWARDED_FOR, "Forwarded", "Origin"]
+        let is_indirect = [authorization::audit::FORWARDED_FOR, "Forwarded", "Origin"]
             .iter()
             .any(|name| headers.contains(name))
             || headers.get("User-Agent").is_some_and(|it| it.starts_with("Mozilla/"));

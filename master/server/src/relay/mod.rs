@@ -29,7 +29,6 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use ::detection::ZnodePath;
 use libprocess::Message;
 use metrics::Sample;
 use proto::v1::MasterInfo;
@@ -38,6 +37,7 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 use uuid::Uuid;
+use zookeeper_protocol::ZnodePath;
 
 use self::detection::DetectionPort;
 pub(crate) use self::drivers::{is_actor, without_actor};
@@ -61,7 +61,6 @@ const EXIT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Settings of `--follower_mode=relay`.
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub struct RelaySettings {
     /// `--relay_timeout`: frameworks are disconnected after so long without a leader or a quorum (15 s).
     pub timeout: Duration,

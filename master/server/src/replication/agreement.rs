@@ -10,7 +10,7 @@ use std::sync::Arc;
 use master_core::Registry;
 use master_core::command::UpdateSettings;
 use master_core::registry::{ClusterSettings, HistoryLimits, LocalDomain};
-use master_core::version::CLUSTER_SETTINGS;
+use master_core::version::FLOOR;
 use proto::v1::{DomainInfo, domain_info};
 use replicated_log::ProposeError;
 use seams::Peek;
@@ -30,10 +30,9 @@ pub(crate) struct Description {
     local_region: Option<String>,
     limits: HistoryLimits,
     flags: BTreeMap<String, String>,
-    holds_version: bool,
-    /// A summary of the file. Releases up to 0.4.0 send none.
+    /// A summary of the file.
     whitelist: Option<String>,
-    /// A summary of the file, with its hash. Releases up to 0.5.0 send none.
+    /// A summary of the file, with its hash.
     #[serde(skip_serializing_if = "Option::is_none")]
     initial_state: Option<String>,
     /// The `host:port` of a relay that has the ZooKeeper store without `--zk_store`.
@@ -49,7 +48,6 @@ impl Description {
             local_region: config.local_region.clone(),
             limits: config.limits,
             initial_state: config.initial_state.as_ref().map(ToString::to_string),
-            holds_version: config.hold_cluster_version,
             whitelist: None,
             store_relay: config.has_relay_store().then(|| config.client_address()).flatten(),
             flags: flags.map(|(name, value)| (name.to_owned(), value)).collect(),
@@ -75,15 +73,6 @@ fn voters(context: &Context) -> (BTreeMap<u64, Description>, usize) {
     let answers = answers.filter(|(node_id, _)| voters.contains_key(node_id));
     let read = |(node_id, text): (u64, String)| Some((node_id, serde_json::from_str(&text).ok()?));
     (answers.filter_map(read).collect(), voters.len())
-}
-
-/// Present and former members with `--hold_cluster_version`, and 0 for the command. Release 0.5.0 only describes its flag.
-pub(crate) fn version_holders(context: &Context, descriptions: &BTreeMap<u64, String>) -> BTreeSet<u64> {
-    let holds = |text: &str| serde_json::from_str::<Description>(text).is_ok_and(|it| it.holds_version);
-    let described = descriptions
-        .iter()
-        .filter_map(|(node_id, text)| holds(text).then_some(*node_id));
-    described.chain(context.log.version_holders()).collect()
 }
 
 /// A responding member that serves the ZooKeeper store to its own host; `None` unless this master leads.
@@ -137,13 +126,13 @@ fn local_domain(current: Option<LocalDomain>, voters: &[Description]) -> Option<
 
 fn entry(context: &Context, settings: ClusterSettings) -> bytes::Bytes {
     tracing::info!(?settings, "changing the cluster's settings");
-    context.log_entry(UpdateSettings::new(settings))
+    context.log_entry(UpdateSettings { settings })
 }
 
 /// Called on the leader after each survey, so a proposal that fails is repeated.
 pub(crate) fn consider(context: &Arc<Context>) {
     let published = context.published.load();
-    let Some(voters) = all_voters(context).filter(|_| published.registry.has(CLUSTER_SETTINGS)) else {
+    let Some(voters) = all_voters(context).filter(|_| published.registry.version() >= FLOOR) else {
         return;
     };
     let current = published.registry.settings();
@@ -168,7 +157,7 @@ pub(crate) async fn settle_new_cluster(context: &Context, imported: Option<&Loca
     })?;
     let published = context.published.load_full();
     let registry = &published.registry;
-    if registry.cluster().leader.is_some() || !registry.has(CLUSTER_SETTINGS) {
+    if registry.cluster().leader.is_some() {
         return Ok(());
     }
     let deadline = Instant::now() + SILENT_MEMBER_TIMEOUT;

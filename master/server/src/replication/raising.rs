@@ -7,15 +7,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use master_core::Registry;
 use master_core::command::RaiseVersion;
 use master_core::machine::CommandKind;
-use master_core::version::{CLUSTER_SETTINGS, ClusterVersion};
-use replicated_log::{ProposeError, Support, Survey};
+use master_core::version::{ClusterVersion, FLOOR};
+use replicated_log::{ProposeError, StartError, Support, Survey};
 use seams::Peek;
 use tokio::time::Instant;
 
-use super::agreement::version_holders;
 use super::first_leader::dissenting_voters;
 use crate::actor::Context;
 use crate::backup::completeness;
@@ -37,8 +35,11 @@ pub(crate) fn consider(context: &Arc<Context>, survey: &Survey) {
     }
     let published = context.published.load();
     let registry = &published.registry;
-    if let Some(kind) = raise(registry, survey, u32::MAX).filter(|_| !is_held(context, survey)) {
-        propose(context, kind);
+    if let Some(number) = survey.supported_by_all().filter(|all| *all > registry.version())
+        && is_prepared(context)
+        && !is_held(context, survey)
+    {
+        propose(context, raise(number));
     }
     super::agreement::consider(context);
     #[cfg(debug_assertions)]
@@ -51,29 +52,21 @@ pub(crate) fn consider(context: &Arc<Context>, survey: &Survey) {
 /// The descriptions may be of a later survey, in which the member with the hold was silent, so all must be there.
 fn is_held(context: &Context, survey: &Survey) -> bool {
     let descriptions = context.log.descriptions();
-    let has_description =
-        |support: &Option<Support>| support.as_ref().is_some_and(|it| it.version >= CLUSTER_SETTINGS.since);
-    let is_unknown = |(id, support)| has_description(support) && !descriptions.contains_key(id);
-    survey.members.iter().any(is_unknown) || !version_holders(context, &descriptions).is_empty()
+    let is_unknown = |(id, support): (_, &Option<Support>)| support.is_some() && !descriptions.contains_key(id);
+    survey.members.iter().any(is_unknown) || !context.log.version_holders().is_empty()
 }
 
-fn raise(registry: &Registry, survey: &Survey, limit: u32) -> Option<CommandKind> {
-    let number = survey
-        .supported_by_all()
-        .min(Some(limit))
-        .filter(|all| *all > registry.version())?;
+fn raise(number: u32) -> CommandKind {
     let raised_by = VERSION.into();
-    Some(
-        RaiseVersion {
-            to: ClusterVersion { number, raised_by },
-        }
-        .into(),
-    )
+    RaiseVersion {
+        to: ClusterVersion { number, raised_by },
+    }
+    .into()
 }
 
 /// Each leader once, so that the command is there in every mixture of members.
 #[cfg(debug_assertions)]
-fn rehearse(registry: &Registry, term: u64) -> Option<CommandKind> {
+fn rehearse(registry: &master_core::Registry, term: u64) -> Option<CommandKind> {
     let is_done = registry.rehearsal().is_some_and(|done| done.terms.contains(&term));
     let is_due = registry.has(master_core::version::REHEARSAL) && !is_done;
     is_due.then(|| master_core::command::Rehearse { term }.into())
@@ -91,12 +84,8 @@ async fn send_rehearsal(context: Arc<Context>) {
     }
 }
 
-fn entry(context: &Context, kind: CommandKind) -> Bytes {
-    context.log_entry(kind)
-}
-
 fn propose(context: &Arc<Context>, kind: CommandKind) {
-    propose_entry(context, kind.name(), entry(context, kind));
+    propose_entry(context, kind.name(), context.log_entry(kind));
 }
 
 /// Proposes an entry that the next survey proposes again if it is still needed.
@@ -111,82 +100,112 @@ pub(crate) fn propose_entry(context: &Context, name: &'static str, entry: Bytes)
     }
 }
 
-/// Raises the version of a new cluster before its first leader serves anybody, so that no request is handled by the rules of
-/// version 0 only because it came early. Waits at least for the version `needed`. Returns at once if the cluster turns out to
-/// have had a leader: its log had not been replayed yet. Nothing happens while the voters' initial states differ, because the
-/// file decides the version, or while this master cannot finish an interrupted restore or import.
-pub(crate) async fn raise_new_cluster(context: &Context, term: u64, needed: u32) -> Result<(), ProposeError> {
+/// Whether a leader can serve at once.
+pub(crate) fn is_prepared(context: &Context) -> bool {
+    context.had_a_leader() && context.published.load().registry.version() >= FLOOR
+}
+
+/// What a leader has to do before it serves.
+enum Step {
+    Serve,
+    Raise(u32),
+    /// With the obstacle, if it is worth a warning.
+    Wait(Option<String>),
+}
+
+/// Raises the version before this leader serves anybody: that of an old cluster to the [`FLOOR`], and that of a new one as far
+/// as its members allow, and at least to `needed`. A cluster can look like either only because its log is still being replayed.
+pub(crate) async fn raise_before_serving(context: &Context, term: u64, needed: u32) -> Result<(), ProposeError> {
     let deadline = Instant::now() + SILENT_MEMBER_TIMEOUT;
     let mut warn_at = deadline;
-    loop {
-        let status = context.log.status().peek().clone();
+    while !is_prepared(context) {
+        let (status, survey) = (context.log.status().peek().clone(), context.log.survey().peek().clone());
         if !status.is_leader() || status.term != term {
             return Err(ProposeError::NotLeader { leader: status.leader });
         }
-        let survey = context.log.survey().peek().clone();
-        let dissenting = dissenting_voters(context).await?;
-        let published = context.published.load_full();
-        let registry = &published.registry;
-        let supported = context.config.supported_version;
-        // Until then the cluster may only look new, and the log may hold a part of a restore.
-        let is_replayed = completeness::is_replayed(&status);
-        if registry.cluster().leader.is_some() {
-            return Ok(());
-        } else if !dissenting.is_empty() {
-            if Instant::now() >= warn_at {
-                tracing::warn!(
-                    own = ?context.config.initial_state,
-                    ?dissenting,
-                    "--initial_state differs between the masters; restart those with the wrong file"
-                );
-                warn_at = Instant::now() + WARNING_INTERVAL;
-            }
-        } else if let Some(obstacle) = completeness::obstacle(context, registry) {
-            if is_replayed && Instant::now() >= warn_at {
+        let step = match context.had_a_leader() {
+            _ if !completeness::is_replayed(&status) || survey.term != term => Step::Wait(None),
+            true => step_of_old_cluster(context, &status, &survey),
+            false => step_of_new_cluster(context, &survey, needed, Instant::now() >= deadline).await?,
+        };
+        match step {
+            Step::Serve => break,
+            Step::Raise(number) => drop(context.log.propose(context.log_entry(raise(number))).await?),
+            Step::Wait(Some(obstacle)) if Instant::now() >= warn_at => {
                 tracing::error!("{obstacle}");
                 warn_at = Instant::now() + WARNING_INTERVAL;
             }
-        } else if registry.version() >= supported.max(needed) {
-            // An earlier leader has raised it, but the voters' files are only known after a survey.
-            if is_replayed && (survey.term == term || supported == 0 || Instant::now() >= deadline) {
-                return Ok(());
-            }
-        } else if survey.term == term {
-            let backup_holds = context.config.initial_state.as_ref().and_then(|it| it.holds_version());
-            let is_held = is_held(context, &survey);
-            if (is_held || backup_holds == Some(true)) && !is_replayed {
-                tokio::time::sleep(POLL_INTERVAL).await;
-                continue;
-            }
-            // A member's flag takes the place of the backup's hold, so that removing the flag still ends it.
-            if backup_holds == Some(true)
-                && survey.supported_by_all().is_some()
-                && context.log.version_holders().is_empty()
-            {
-                let held = context.log.hold_version().await;
-                held.map_err(|error| ProposeError::Unavailable {
-                    reason: format!("cannot store the hold on the cluster version: {error}"),
-                })?;
-            }
-            let limit = match keeps_version(backup_holds, registry.restoration().is_some(), is_held) {
-                true => needed,
-                false => u32::MAX,
-            };
-            if let Some(kind) = raise(registry, &survey, limit) {
-                context.log.propose(entry(context, kind)).await?;
-                continue;
-            }
-            let is_final = survey.supported_by_all().is_some() || Instant::now() >= deadline;
-            if is_replayed && is_final && registry.version() >= needed {
-                return Ok(());
-            }
-            if is_replayed && Instant::now() >= warn_at {
-                warn_of_lagging_members(&survey, needed);
-                warn_at = Instant::now() + WARNING_INTERVAL;
-            }
+            Step::Wait(_) => tokio::time::sleep(POLL_INTERVAL).await,
         }
-        tokio::time::sleep(POLL_INTERVAL).await;
     }
+    Ok(())
+}
+
+/// Holds and silent members do not count, because this release has no other way to serve. A member of an earlier release would
+/// stop at the new version, so this master makes way for it instead.
+fn step_of_old_cluster(context: &Context, status: &replicated_log::Status, survey: &Survey) -> Step {
+    let earlier = survey
+        .members
+        .iter()
+        .filter(|(_, it)| it.as_ref().is_some_and(|it| it.version <= FLOOR));
+    let members = Vec::from_iter(earlier.filter_map(|(id, _)| status.address_of(*id))).join(", ");
+    if is_prepared(context) {
+        return Step::Serve;
+    } else if members.is_empty() {
+        return Step::Raise(FLOOR);
+    }
+    // Only the first reason counts.
+    context
+        .service
+        .failure
+        .set(StartError::EarlierRelease { members }.to_string())
+        .ok();
+    Step::Wait(None)
+}
+
+/// Nothing happens while the voters' initial states differ, because the file decides the version, or while this master cannot
+/// finish an interrupted restore or import.
+async fn step_of_new_cluster(
+    context: &Context,
+    survey: &Survey,
+    needed: u32,
+    is_overdue: bool,
+) -> Result<Step, ProposeError> {
+    let (initial, dissenting) = (context.config.initial_state.as_ref(), dissenting_voters(context).await?);
+    if !dissenting.is_empty() {
+        return Ok(Step::Wait(Some(format!(
+            "--initial_state differs between the masters; restart those with the wrong file. This one has {initial:?}, others \
+             have {dissenting:?}"
+        ))));
+    }
+    let (published, by_all) = (context.published.load_full(), survey.supported_by_all());
+    let registry = &published.registry;
+    if let Some(obstacle) = completeness::obstacle(context, registry) {
+        return Ok(Step::Wait(Some(obstacle.to_string())));
+    }
+    if registry.version() >= context.config.supported_version.max(needed) {
+        return Ok(Step::Serve);
+    }
+    if by_all.is_none() && !is_overdue {
+        return Ok(Step::Wait(None));
+    }
+    let (backup_holds, is_held) = (initial.and_then(|it| it.holds_version()), is_held(context, survey));
+    // A member's flag takes the place of the backup's hold, so that removing the flag still ends it.
+    if backup_holds == Some(true) && context.log.version_holders().is_empty() {
+        let held = context.log.hold_version().await;
+        held.map_err(|error| ProposeError::Unavailable {
+            reason: format!("cannot store the hold on the cluster version: {error}"),
+        })?;
+    }
+    let keeps = keeps_version(backup_holds, registry.restoration().is_some(), is_held);
+    let wanted = by_all
+        .map_or(0, |all| if keeps { all.min(needed) } else { all })
+        .max(FLOOR);
+    Ok(match registry.version() {
+        version if version < wanted => Step::Raise(wanted),
+        version if version >= needed => Step::Serve,
+        _ => Step::Wait(Some(lagging_members(survey, needed))),
+    })
 }
 
 /// A hold does not apply to a cluster without a past. `backup_holds` is `None` unless this master has a snapshot to restore,
@@ -196,14 +215,10 @@ fn keeps_version(backup_holds: Option<bool>, has_restored_parts: bool, is_held: 
     backup_holds == Some(true) || (has_past && is_held)
 }
 
-fn warn_of_lagging_members(survey: &Survey, needed: u32) {
+fn lagging_members(survey: &Survey, needed: u32) -> String {
     let lagging = (survey.members.iter()).filter(|(_, it)| it.as_ref().is_none_or(|it| it.version < needed));
     let members = Vec::from_iter(lagging.map(|(id, _)| id));
-    tracing::warn!(
-        ?members,
-        needed,
-        "--initial_state waits until these members respond and support its cluster version"
-    );
+    format!("--initial_state waits until these members respond and support its cluster version, {needed}: {members:?}")
 }
 
 #[cfg(test)]

@@ -14,7 +14,7 @@ use master_core::machine::{Applied, Command, CommandKind, Outcome};
 use master_core::registry::{Contents, Position, SnapshotError};
 use master_core::version::{ClusterVersion, TooOld};
 use master_core::{Event, Registry, Rejection};
-use planted::{Bug, is_planted};
+use planted::Bug;
 use proto::ext::event_position::EventPosition;
 use replicated_log::{LogPosition, StateMachine};
 use tokio::sync::{mpsc, watch};
@@ -315,7 +315,7 @@ impl StateMachine for ReplicatedRegistry {
             CommandKind::AnnounceLeader(announce) => Some(announce.node_id),
             _ => None,
         };
-        if is_planted(Bug::NondeterministicApply)
+        if Bug::NondeterministicApply.is_injected()
             && self.node_id == 2
             && matches!(command.kind, CommandKind::KillTask(_))
         {

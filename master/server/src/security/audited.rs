@@ -30,7 +30,7 @@ pub(crate) fn operation(agent_id: &AgentId, operation: &Operation) -> Value {
 pub(crate) async fn autopilot(context: Arc<Context>) {
     loop {
         for event in context.log.new_autopilot_events().await {
-            context.config.audit_log.record(|| audit::Entry {
+            context.config.audit_log.record(|| authorization::audit::Entry {
                 peer: event.node_id.map_or("operator".to_owned(), |id| format!("node {id}")),
                 call: "AUTOPILOT".to_owned(),
                 object: json!(event),

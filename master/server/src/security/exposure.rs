@@ -35,8 +35,6 @@ pub struct Encryption {
     pub raft: Protection,
     /// What replicas speak over; `None` is the network of the seams without its TLS.
     pub raft_network: Option<Arc<dyn Network>>,
-    /// What is wrong with the certificates at the moment, a sentence each.
-    pub certificate_warnings: Arc<dyn Fn() -> Vec<String> + Send + Sync>,
 }
 
 impl Default for Encryption {
@@ -45,7 +43,6 @@ impl Default for Encryption {
             api: Protection::Plain,
             raft: Protection::Plain,
             raft_network: None,
-            certificate_warnings: Arc::new(Vec::new),
         }
     }
 }

@@ -10,3 +10,4 @@ pub(crate) mod identities;
 pub(crate) mod migration;
 pub(crate) mod secrets;
 pub(crate) mod spare_connections;
+pub(crate) mod visible;

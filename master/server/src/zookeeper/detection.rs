@@ -14,7 +14,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use detection::{Announcement, Limits, Serving, Statistics, Tree, ZnodePath};
 use futures_util::FutureExt;
 use futures_util::future::FusedFuture;
 use libprocess::Upid;
@@ -26,6 +25,8 @@ use seams::{Peek, PeekAndUpdate, Seams};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep};
+use zookeeper_protocol::ZnodePath;
+use zookeeper_server::{Announcement, Limits, Serving, Statistics, Tree};
 
 use super::store::StoreService;
 use crate::actor::Context;
@@ -49,7 +50,7 @@ const EXTENSION_MAX: u32 = 3;
 /// The open port, which serves nothing before [`Port::serve`].
 #[derive(Debug)]
 pub(crate) struct Port {
-    server: detection::Server,
+    server: zookeeper_server::Server,
     serving: watch::Sender<Serving>,
     directory: ZnodePath,
     store: Option<StoreService>,
@@ -58,7 +59,7 @@ pub(crate) struct Port {
 /// The port with what keeps it up to date. Dropping it ends both, and every session.
 #[derive(Debug)]
 pub(crate) struct Detection {
-    _server: detection::Server,
+    _server: zookeeper_server::Server,
     keeper: JoinHandle<()>,
 }
 
@@ -77,7 +78,7 @@ impl Port {
         };
         let serving = watch::Sender::new(Serving::default());
         let delegate = store.as_ref().map(StoreService::delegate);
-        let starting = detection::Server::start_with_delegate(seams, listen, limits, serving.subscribe(), delegate);
+        let starting = zookeeper_server::Server::start(seams, listen, limits, serving.subscribe(), delegate);
         let server = match &settings.runtime {
             None => starting.await?,
             Some(runtime) => runtime.spawn(starting).await.map_err(io::Error::other)??,
@@ -264,7 +265,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_leader_known_before_the_port_serves_is_served() {
-        let raft_port = test_ports::free_port();
+        let raft_port = local_cluster::ports::free_port();
         let config = MasterConfig {
             port: 0,
             raft_port,

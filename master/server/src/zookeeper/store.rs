@@ -6,15 +6,15 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use detection::{Delegate, Serving};
 use master_core::Registry;
 use master_core::version::ZOOKEEPER_STORE;
-use recurring::Recurring;
 use replicated_log::Status;
+use seams::Recurring;
 use seams::{BoxStream, Seams};
 use tokio::runtime::Handle;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
+use zookeeper_server::{Delegate, Serving};
 use zookeeper_server::{Members, Settings, Store};
 use zookeeper_tree::{Announce, Tree};
 

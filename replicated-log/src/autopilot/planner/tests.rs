@@ -43,7 +43,6 @@ fn cluster(voters: &[(u64, u64)]) -> Observation {
         speeds: Voters {
             count: voters.len(),
             reports: all().map(|(id, member)| (id, report(id, member))).collect(),
-            without_report: Vec::new(),
         },
         timers: Default::default(),
         replace_voter_after: ReplicaConfig::REPLACE_VOTER_AFTER,

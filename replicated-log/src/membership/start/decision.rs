@@ -65,9 +65,9 @@ pub(crate) enum Obstacle {
     Unavailable(String),
 }
 
-/// Whether it leads with a quorum. Releases up to 0.2.0 do not report the quorum.
+/// Whether it leads with a quorum.
 fn leads(reply: &IdentifyReply) -> bool {
-    reply.leader == Some(reply.node_id) && reply.report.as_ref().is_none_or(|report| report.leads)
+    reply.leader == Some(reply.node_id) && reply.report.as_ref().is_some_and(|report| report.leads)
 }
 
 fn last_entry(reply: &IdentifyReply) -> Option<LogId> {
@@ -196,7 +196,7 @@ impl Situation<'_> {
             .any(|(_, response)| matches!(response, Ok(it) if it.cluster_id == witness.cluster_id));
         // A cluster that lists this node at this address is its own, however outdated the flags are.
         let is_learner = witness.learners.get(&node_id) == Some(&self.config.advertise)
-            && !planted::OperationBug::LearnerNeedsJoin.is_injected();
+            && !planted::Bug::LearnerNeedsJoin.is_injected();
         let mut restores =
             contacts.filter_map(|(_, response)| response.as_ref().ok().filter(|it| it.restore.is_some()));
         if let Some(restore) = restores.find(|it| it.cluster_id != witness.cluster_id && !is_listed && !is_learner) {

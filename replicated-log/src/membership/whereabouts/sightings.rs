@@ -102,9 +102,6 @@ mod tests {
         assert_eq!(find(&[sighting("old:1", 2, 7, Some("old:1"), 10)]), reached("old:1"));
         // It names an address at which nobody finds it.
         assert_eq!(find(&[sighting("new:1", 2, 7, Some("wrong:1"), 10)]), reached("new:1"));
-        // An earlier release.
-        assert_eq!(find(&[sighting("new:1", 2, 7, None, 10)]), moved("new:1"));
-        assert_eq!(find(&[sighting("old:1", 2, 7, None, 10)]), reached("old:1"));
     }
 
     #[test]

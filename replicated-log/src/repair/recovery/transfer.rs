@@ -11,7 +11,7 @@ use super::{Failure, Recovery};
 use crate::NodeId;
 use crate::membership::incarnation::DESCRIBE_TIMEOUT;
 use crate::storage::fragments::Fragments;
-use crate::storage::log_store::{ClusterId, ClusterRecord, Format};
+use crate::storage::log_store::{ClusterId, ClusterRecord};
 use crate::storage::snapshot::SnapshotStore;
 use crate::transport::{Lane, parse_log_id, proto, unavailable, wire};
 use crate::types::codec::decode_entry;
@@ -121,10 +121,6 @@ impl Recovery<'_> {
         });
         log.vote = Some(wire::parse_vote(head.vote)?);
         log.last = head.last_log_id.map(parse_log_id);
-        log.format = u8::try_from(head.format)
-            .ok()
-            .and_then(Format::parse)
-            .unwrap_or_default();
         let (store, mut received) = (Arc::clone(snapshots), 0);
         let mut writer = snapshots.off_the_runtime(move || store.create()).await?;
         while let Some(reply) = next(&mut replies).await? {

@@ -150,7 +150,7 @@ pub(super) fn parse_part(mut value: Bytes) -> Result<(u16, Bytes), RecordError> 
 }
 
 pub(crate) fn encode_value(value: &impl Serialize) -> Result<Vec<u8>, RecordError> {
-    let body = postcard::to_allocvec(value).map_err(|error| RecordError::Value(error.to_string()))?;
+    let body = postcard::to_vec(value).map_err(|error| RecordError::Value(format!("{error:?}")))?;
     let mut bytes = Vec::with_capacity(body.len() + 5);
     bytes.put_u8(RECORD_VERSION);
     bytes.put_u32_le(crc32fast::hash(&body));
@@ -169,7 +169,7 @@ pub(crate) fn decode_value<T: DeserializeOwned>(mut bytes: &[u8]) -> Result<T, R
     if bytes.get_u32_le() != crc32fast::hash(bytes) {
         return Err(RecordError::ValueChecksum);
     }
-    postcard::from_bytes(bytes).map_err(|error| RecordError::Value(error.to_string()))
+    postcard::from_bytes(bytes).map_err(|error| RecordError::Value(format!("{error:?}")))
 }
 
 #[cfg(test)]

@@ -36,7 +36,7 @@ impl StateMachine for Recorder {
     }
 
     fn write_snapshot(view: &Self::View, out: &mut dyn io::Write) -> io::Result<()> {
-        out.write_all(&postcard::to_allocvec(&**view).map_err(io::Error::other)?)
+        out.write_all(&postcard::to_vec(&**view).map_err(io::Error::other)?)
     }
 
     fn read_snapshot(input: &mut dyn io::Read) -> io::Result<Self::View> {

@@ -41,7 +41,7 @@ impl<T: Trees> Disk for LogDisk<T> {
         }
         let mut backlog = self.journal.hand_over();
         // Entries share a record and its sync with the backlog. A vote does not: after a crash, the journal's might replace it.
-        if let Some(write) = Backlog::of(changes, self.layout().format).filter(|write| write.vote.is_none()) {
+        if let Some(write) = Backlog::of(changes).filter(|write| write.vote.is_none()) {
             backlog.extend(write);
             return backlog.write_to(self.layout());
         }
@@ -100,11 +100,24 @@ impl<T: Trees> Disk for LogDisk<T> {
 impl<T: Trees> LogDisk<T> {
     /// Opens or creates the log in `directory` for `node`. Blocks.
     pub(crate) fn open(directory: &Directory, node: &NodeRecord) -> Result<(Self, Recovered), OpenError> {
+        Self::open_or_upgrade(directory, node, true)
+    }
+
+    /// The same. Unless `may_upgrade`, a log with an earlier format stays as it is.
+    pub(super) fn open_or_upgrade(
+        directory: &Directory,
+        node: &NodeRecord,
+        may_upgrade: bool,
+    ) -> Result<(Self, Recovered), OpenError> {
         directory.ensure()?;
         reading(|| {
             let (mut trees, backlog) = open_trees::<T>(directory)?;
             let torn = trees.is_torn() || backlog.is_torn;
             layout::check_identity(&mut trees, node)?;
+            if !may_upgrade && layout::is_outdated(&trees)? {
+                let membership = layout::membership(&trees, LargeValues::find(directory)?, &backlog.entries)?;
+                return Err(OpenError::Outdated(membership.map(Box::new)));
+            }
             let (mut mark, mut journal) = (Mark::open(directory)?, Journal::open(directory)?);
             trees.sync()?;
             directory.sync_everything()?;
@@ -151,7 +164,6 @@ impl<T: Trees> LogDisk<T> {
 
     fn write_all(&mut self, log: &Recovered) -> io::Result<()> {
         let first = [
-            Some(Change::RaiseFormat(log.format)),
             log.cluster.clone().map(Change::Cluster),
             log.vote.map(Change::Vote),
             log.purged.map(Change::Purge),
@@ -200,8 +212,7 @@ impl<T: Trees> LogDisk<T> {
 }
 
 impl<T: Trees> Drop for LogDisk<T> {
-    /// Earlier releases read no journal, or only its first half, so a replica that stops in good order leaves it empty. A simulated
-    /// process is also dropped when it is killed.
+    /// A replica that stops in good order leaves all entries in sled. A simulated process is also dropped when it is killed.
     fn drop(&mut self) {
         if self.location.directory.mount().is_none()
             && self.drain.layout().is_some()

@@ -33,7 +33,7 @@ pub(crate) struct ClusterRecord {
     pub(crate) founder: bool,
     /// Whether this replica is on its way from learner to voter.
     pub(crate) joining: bool,
-    /// Of this directory. Releases up to 0.5.0 neither write it nor mind it.
+    /// Of this directory. Those of releases up to 0.5.0 have none.
     #[serde(deserialize_with = "zero_if_absent")]
     pub(crate) incarnation: Incarnation,
 }

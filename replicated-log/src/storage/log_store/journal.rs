@@ -2,12 +2,12 @@
 //!
 //! A flush of sled wakes its pool of threads, waits for the device, and then needs our sync of a growing file. So sled gets small
 //! appends in bulk. The file has two halves: when one is full, it is sealed for the `drain`, and appends continue in the other.
-//! Before [`Format::TwoHalves`] only the first half is used, and overflows when it is full. Each half holds
+//! Each half holds
 //!
 //! ```text
 //! records × (length u32 | value of meta: number of the write, committed id, record of the log, [vote, [last id]]) | 0 u32
 //! ```
-//! Votes are here from [`Format::Packed`] on. Each record then repeats the vote and the id of the log's last entry, so that damage
+//! Each record repeats the vote and the id of the log's last entry, so that damage
 //! to an earlier record can be repaired.
 //!
 //! Records count as long as their numbers follow that of sled's last write, from either half into the other. A half is overwritten
@@ -21,8 +21,7 @@ use bytes::Bytes;
 use super::Change;
 use super::codec::{decode_record, decode_value, encode_record, encode_value, frames};
 use super::damage::damaged;
-use super::keys::Format;
-use super::layout::{Layout, OpenError, SLED_BYTES_MAX, Trees, VALUE_BYTES_MAX};
+use super::layout::{Layout, OpenError, Trees};
 use crate::storage::directory::{Directory, File};
 use crate::types::type_config::{Entry, LogId, Vote, payload_bytes};
 
@@ -106,7 +105,7 @@ impl Backlog {
     }
 
     /// One write, if the journal can express its changes.
-    pub(super) fn of(changes: &[Change], format: Format) -> Option<Self> {
+    pub(super) fn of(changes: &[Change]) -> Option<Self> {
         let mut write = Backlog {
             writes: 1,
             ..Backlog::default()
@@ -115,7 +114,7 @@ impl Backlog {
             match change {
                 Change::Append(entries) => write.entries.extend_from_slice(entries),
                 Change::Committed(Some(id)) => write.committed = Some(*id),
-                Change::Vote(vote) if format >= Format::Packed => write.vote = Some(*vote),
+                Change::Vote(vote) => write.vote = Some(*vote),
                 _ => return None,
             }
         }
@@ -161,7 +160,6 @@ impl Sealed {
 #[derive(Default)]
 struct Tip {
     number: u64,
-    format: Format,
     vote: Option<Vote>,
     last: Option<LogId>,
 }
@@ -172,8 +170,6 @@ pub(super) struct Journal {
     start: usize,
     /// Where in it the next record goes; `None` while sled has something that is not durable.
     offset: Option<usize>,
-    /// About how much of the backlog sled will have to take while a write waits.
-    sled_bytes: usize,
     /// Of the current half.
     backlog: Backlog,
     sealed: Sealed,
@@ -190,7 +186,6 @@ impl Journal {
             file,
             start: 0,
             offset: None,
-            sled_bytes: 0,
             backlog: Backlog::default(),
             sealed: Sealed::default(),
             tip: Tip::default(),
@@ -219,18 +214,11 @@ impl Journal {
 
     /// Writes the changes, if they are appends or votes that fit. Says whether it has.
     pub(super) fn append(&mut self, changes: &[Change]) -> io::Result<bool> {
-        let (number, format) = (self.tip.number + 1, self.tip.format);
-        let Some(write) = Backlog::of(changes, format) else {
+        let number = self.tip.number + 1;
+        let Some(write) = Backlog::of(changes) else {
             return Ok(false);
         };
-        let sizes = || write.entries.iter().map(payload_bytes);
-        let is_aside = |bytes: &usize| match format {
-            Format::LargeInParts => false,
-            Format::LargeAside => *bytes > VALUE_BYTES_MAX,
-            Format::Packed | Format::TwoHalves => true,
-        };
-        let (payload, aside) = (sizes().sum::<usize>(), sizes().filter(is_aside).sum::<usize>());
-        let is_small = payload <= HALF_BYTES / 4 && payload - aside <= SLED_BYTES_MAX / 4;
+        let is_small = write.entries.iter().map(payload_bytes).sum::<usize>() <= HALF_BYTES / 4;
         let Some(mut offset) = self.offset.filter(|_| is_small) else {
             return Ok(false);
         };
@@ -239,24 +227,22 @@ impl Journal {
             write.committed,
             encode_record(&write.entries).map_err(io::Error::other)?.into(),
         );
-        let vote = write.vote.or(self.tip.vote).filter(|_| format >= Format::Packed);
+        let vote = write.vote.or(self.tip.vote);
         let last = write.entries.last().map(|entry| entry.log_id).or(self.tip.last);
         let record = vote.map_or_else(|| encode_value(&record), |vote| encode_value(&(&record, vote, last)));
         let record = record.map_err(io::Error::other)?;
         let bytes = [&(record.len() as u32).to_le_bytes()[..], &record, &END].concat();
-        let sled_bytes = self.sled_bytes + bytes.len() - END.len() - aside;
-        if bytes.len() > HALF_BYTES || (format < Format::Packed && sled_bytes > SLED_BYTES_MAX) {
+        if bytes.len() > HALF_BYTES {
             return Ok(false);
         }
         if offset + bytes.len() > HALF_BYTES {
-            if format < Format::TwoHalves || !self.seal() {
+            if !self.seal() {
                 return Ok(false);
             }
             offset = 0;
         }
         self.file.write_at((self.start + offset) as u64, &bytes)?;
         self.offset = Some(offset + bytes.len() - END.len());
-        self.sled_bytes = sled_bytes;
         self.backlog.extend(write);
         (self.tip.number, self.tip.vote, self.tip.last) = (number, vote, last);
         Ok(true)
@@ -287,10 +273,9 @@ impl Journal {
 
     /// sled has made durable what it was handed.
     pub(super) fn begin_anew(&mut self, layout: &Layout<impl Trees>) {
-        (self.start, self.offset, self.sled_bytes) = (0, Some(0), 0);
+        (self.start, self.offset) = (0, Some(0));
         self.tip = Tip {
             number: layout.writes,
-            format: layout.format,
             vote: layout.vote,
             last: layout.last(),
         };

@@ -10,7 +10,7 @@ pub(super) const LOG_TREE: &str = "log";
 /// Tree of everything else.
 pub(super) const META_TREE: &str = "meta";
 
-/// The [`Format`], one byte.
+/// One of the [`FORMATS`].
 pub(super) const FORMAT: &str = "format";
 /// A [`super::NodeRecord`].
 pub(super) const NODE: &str = "node";
@@ -22,38 +22,20 @@ pub(super) const VOTE: &str = "vote";
 pub(super) const COMMITTED: &str = "committed";
 /// The last log id purged.
 pub(super) const PURGED: &str = "purged";
-/// Number of writes so far, u64 (see `mark.rs`), and the id of the last entry, which releases up to 0.4.0 ignore.
+/// Number of writes so far, u64 (see `mark.rs`), and the id of the last entry, which the data of releases up to 0.4.0 lacks.
 pub(super) const WRITES: &str = "writes";
 
-/// Version of keys and records in this store. A store of any other is refused.
+/// The version of keys and records that is written. The byte has no checksum, so all versions differ in more than one bit.
+pub(crate) const CURRENT_FORMAT: u8 = 8;
+/// The versions that are still read. Each is a subset of the next, so an upgrade only changes the byte.
 ///
-/// The byte has no checksum, so the numbers differ in more than one bit.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Format {
-    /// A large entry lies in several values. Every store begins with it, since every release reads it.
-    #[default]
-    LargeInParts = 2,
-    /// A large entry may also be one value, which the trees set aside.
-    LargeAside = 4,
-    /// A record of any size may hold many entries, and the journal also takes votes.
-    Packed = 7,
-    /// The journal's second half may hold writes, which releases up to 0.6.0 would miss after a crash. The records are the same.
-    TwoHalves = 8,
-}
-
-impl Format {
-    pub(super) const NEWEST: Format = Format::TwoHalves;
-
-    pub(crate) fn parse(stored: u8) -> Option<Format> {
-        let known = [
-            Format::LargeInParts,
-            Format::LargeAside,
-            Format::Packed,
-            Format::TwoHalves,
-        ];
-        known.into_iter().find(|format| *format as u8 == stored)
-    }
-}
+/// | format | adds |
+/// | --- | --- |
+/// | 2 | |
+/// | 4 | values that are set aside |
+/// | 7 | records of many entries in any number of values, and votes in the journal |
+/// | 8 | the journal's second half |
+pub(super) const FORMATS: [u8; 4] = [2, 4, 7, CURRENT_FORMAT];
 
 /// Bytes of a log key.
 const LOG_KEY_BYTES: usize = 10;
@@ -94,8 +76,8 @@ mod tests {
 
     #[test]
     fn a_flipped_bit_turns_no_format_into_another() {
-        for stored in (0..=u8::MAX).filter(|stored| Format::parse(*stored).is_some()) {
-            assert!((0..8).all(|bit| Format::parse(stored ^ (1 << bit)).is_none()));
+        for stored in FORMATS {
+            assert!((0..8).all(|bit| !FORMATS.contains(&(stored ^ (1 << bit)))));
         }
     }
 

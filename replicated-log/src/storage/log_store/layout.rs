@@ -2,13 +2,8 @@
 //!
 //! `keys` names trees and keys, `codec` the records. A record holds entries that were written together, because a key per entry
 //! is bound by the CPU at some ten thousand entries per second. It is split into values of at most [`VALUE_BYTES_MAX`], because
-//! what sled writes in one piece must stay small (`sled/trees.rs` says why), or is one value that is set aside (`large`):
-//!
-//! | format | a record of several entries | set aside |
-//! | --- | --- | --- |
-//! | [`Format::LargeInParts`] | one value | nothing |
-//! | [`Format::LargeAside`] | one value | an entry that exceeds a value |
-//! | from [`Format::Packed`] on | any number of values | an entry with a [large command](is_large), and overflow until it is moved (`upkeep`) |
+//! what sled writes in one piece must stay small (`sled/trees.rs` says why), or is one value that is set aside (`large`).
+//! That is for an entry with a [large command](is_large), and for overflow until it is moved (`upkeep`).
 //!
 //! The steps of a write are ordered so that a crash after any of them leaves a log without a gap. A record counts while its first
 //! part is there, which is written last and removed first. Nothing here makes anything durable.
@@ -21,13 +16,15 @@ use std::io;
 
 use bytes::Bytes;
 use openraft::EntryPayload;
-use planted::{Bug, is_planted};
+use planted::Bug;
 
 pub(crate) use self::loading::{OpenError, check_node};
-pub(super) use self::loading::{check_identity, last_write, load, read_meta, read_record, stored_identity};
+pub(super) use self::loading::{
+    check_identity, is_outdated, last_write, load, membership, read_meta, read_record, stored_identity,
+};
 use self::upkeep::Move;
 use super::codec::{PART_HEADER_BYTES, RecordError, encode_record, encode_value, entry_bytes, split_record};
-use super::keys::{Format, LogKey};
+use super::keys::LogKey;
 use super::large::{LargeValues, Place};
 use super::{Change, keys};
 use crate::storage::directory::Directory;
@@ -39,10 +36,7 @@ pub(crate) const TREES_FILE: &str = "db";
 /// Bytes of one stored value without its header.
 pub(super) const VALUE_BYTES_MAX: usize = 3 << 10;
 
-/// Bytes of one of 8f52d2f.
-const FORMER_VALUE_BYTES_MAX: usize = 96 << 10;
-
-/// Bytes of a record of several entries in [`Format::Packed`]. A truncation reads and writes one again.
+/// Bytes of a record of several entries. A truncation reads and writes one again.
 const PACKED_BYTES_MAX: usize = 1 << 20;
 
 /// The largest command that sled stores. The master's ZooKeeper store makes one command of up to 128 KiB of requests.
@@ -115,7 +109,6 @@ enum Packing {
 pub(super) struct Layout<T> {
     pub(super) trees: T,
     large: LargeValues,
-    pub(super) format: Format,
     pub(super) vote: Option<Vote>,
     /// Number of the last write begun.
     pub(super) writes: u64,
@@ -126,7 +119,7 @@ pub(super) struct Layout<T> {
     /// First indexes of the records that are set aside although sled could store them.
     overflow: BTreeSet<u64>,
     moving: Option<Move>,
-    /// Parts that belong to no record any more.
+    /// Parts that belong to no record any more. They are removed in the background.
     leftovers: BTreeSet<LogKey>,
     /// Values to remove before more are drained, so that the trees shrink also under load.
     removals_due: usize,
@@ -155,7 +148,6 @@ impl<T: Trees> Layout<T> {
                 Change::TruncateFrom(from) => self.truncate(*from)?,
                 Change::Purge(upto) => self.purge(*upto)?,
                 Change::Cluster(cluster) => self.put(keys::CLUSTER, cluster)?,
-                Change::RaiseFormat(format) => self.raise_format(*format)?,
             }
         }
         values += self.append(&appended)?;
@@ -195,18 +187,10 @@ impl<T: Trees> Layout<T> {
         self.trees.set_meta(vec![(key, bytes)])
     }
 
-    fn raise_format(&mut self, format: Format) -> io::Result<()> {
-        if self.format >= format {
-            return Ok(());
-        }
-        self.format = format;
-        self.trees.set_meta(vec![(keys::FORMAT, vec![self.format as u8])])
-    }
-
     /// Appends for a write that waits.
     fn append(&mut self, entries: &[Entry]) -> io::Result<usize> {
         let ordinary = entries.iter().filter(|entry| !is_large(entry));
-        let fits = self.format >= Format::Packed && ordinary.map(entry_bytes).sum::<usize>() <= SLED_BYTES_MAX;
+        let fits = ordinary.map(entry_bytes).sum::<usize>() <= SLED_BYTES_MAX;
         let packing = if fits { Packing::InParts } else { Packing::Whole };
         self.append_packed(entries, packing)
     }
@@ -218,7 +202,7 @@ impl<T: Trees> Layout<T> {
         for mut run in entries.chunk_by(|one, next| is_large(one) == is_large(next)) {
             let packing = if is_large(&run[0]) { Packing::Whole } else { packing };
             while !run.is_empty() {
-                let fitting = &run[..record_length(run, self.record_bytes_max())];
+                let fitting = &run[..record_length(run, PACKED_BYTES_MAX)];
                 run = &run[self.add_record(fitting, packing, &mut values)?..];
             }
         }
@@ -226,7 +210,7 @@ impl<T: Trees> Layout<T> {
     }
 
     fn put_values(&mut self, mut values: Vec<(LogKey, Vec<u8>)>) -> io::Result<usize> {
-        if self.format >= Format::LargeAside {
+        if !Bug::LargeRecordsApart.is_injected() {
             let values = values.iter_mut().map(|(_, value)| value);
             self.large
                 .set_aside(values.filter(|value| value.len() > PART_HEADER_BYTES + VALUE_BYTES_MAX))?;
@@ -250,7 +234,7 @@ impl<T: Trees> Layout<T> {
         values: &mut Vec<(LogKey, Vec<u8>)>,
     ) -> io::Result<usize> {
         let mut bytes = encode_record(entries).map_err(codec_error)?;
-        while bytes.len() > self.record_bytes_max() && entries.len() > 1 {
+        while bytes.len() > PACKED_BYTES_MAX && entries.len() > 1 {
             entries = &entries[..entries.len() / 2];
             bytes = encode_record(entries).map_err(codec_error)?;
         }
@@ -258,12 +242,11 @@ impl<T: Trees> Layout<T> {
             return Ok(0);
         };
         let (first_index, last) = (first.log_id.index, last.log_id);
-        let part_bytes = match (self.format, packing) {
-            (Format::LargeInParts, _) => value_bytes_max(),
-            (_, Packing::InParts) => VALUE_BYTES_MAX,
-            (_, Packing::Whole) => bytes.len(),
+        let part_bytes = match packing {
+            Packing::InParts => VALUE_BYTES_MAX,
+            Packing::Whole => bytes.len(),
         };
-        if part_bytes > VALUE_BYTES_MAX && self.format >= Format::LargeAside && !entries.iter().any(is_large) {
+        if part_bytes > VALUE_BYTES_MAX && !entries.iter().any(is_large) {
             self.overflow.insert(first_index);
         }
         let split = split_record(bytes, part_bytes);
@@ -273,18 +256,12 @@ impl<T: Trees> Layout<T> {
         Ok(entries.len())
     }
 
-    /// Unless a record has a single entry.
-    fn record_bytes_max(&self) -> usize {
-        match self.format {
-            Format::LargeInParts | Format::LargeAside => value_bytes_max(),
-            Format::Packed | Format::TwoHalves => PACKED_BYTES_MAX,
-        }
-    }
-
     fn remove_record(&mut self, first_index: u64) -> io::Result<()> {
         let parts = self.forget_record(first_index);
         self.change_log(keys::log_key(first_index, 0), None)?;
-        self.discard((1..parts).map(|part| keys::log_key(first_index, part)))
+        self.leftovers
+            .extend((1..parts).map(|part| keys::log_key(first_index, part)));
+        Ok(())
     }
 
     /// Returns the number of its parts, also of those that a move has written.
@@ -293,15 +270,6 @@ impl<T: Trees> Layout<T> {
         let moved = self.moving.take_if(|moving| moving.first_index == first_index);
         let parts = self.records.remove(&first_index).map_or(0, |record| record.parts);
         moved.map_or(parts, |moved| moved.parts)
-    }
-
-    /// Removes parts that belong to no record: in the background, unless a release that rejects them may come next.
-    fn discard(&mut self, mut keys: impl Iterator<Item = LogKey>) -> io::Result<()> {
-        if self.format < Format::Packed {
-            return keys.try_for_each(|key| self.change_log(key, None));
-        }
-        self.leftovers.extend(keys);
-        Ok(())
     }
 
     /// Deletes from the end backwards, so that a crash in between leaves no gap; then writes the kept front of the
@@ -326,7 +294,8 @@ impl<T: Trees> Layout<T> {
                 let count = self.add_record(&kept, Packing::Whole, &mut values)?;
                 assert_eq!(count, kept.len(), "a part of a record fits into a record");
                 self.put_values(values)?;
-                self.discard((1..parts).map(|part| keys::log_key(first_index, part)))?;
+                self.leftovers
+                    .extend((1..parts).map(|part| keys::log_key(first_index, part)));
             }
         }
         Ok(())
@@ -376,13 +345,6 @@ impl<T: Trees> Layout<T> {
 fn is_large(entry: &Entry) -> bool {
     matches!(&entry.payload, EntryPayload::Normal(group)
         if group.bytes() > COMMAND_BYTES_MAX && group.commands().iter().any(|it| it.len() > COMMAND_BYTES_MAX))
-}
-
-fn value_bytes_max() -> usize {
-    match is_planted(Bug::LargeRecordsApart) {
-        true => FORMER_VALUE_BYTES_MAX,
-        false => VALUE_BYTES_MAX,
-    }
 }
 
 /// How many of the entries may fit into so many bytes; at least one.

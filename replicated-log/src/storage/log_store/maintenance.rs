@@ -40,7 +40,6 @@ impl LogStore {
         let (cluster, state) = (self.cluster(), self.state());
         Recovered {
             cluster,
-            format: state.format,
             vote: state.vote,
             committed: state.committed,
             purged: state.purged,

@@ -14,7 +14,7 @@ use std::io;
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
-use planted::{Bug, is_planted};
+use planted::Bug;
 use tokio::time::Instant;
 
 use super::damage::damaged;
@@ -48,7 +48,7 @@ impl Noted {
     /// Compares with the number of the last readable write.
     pub(super) fn check(self, recovered: u64) -> Result<(), OpenError> {
         match self {
-            _ if is_planted(Bug::CutDamagedLog) => Ok(()),
+            _ if Bug::CutDamagedLog.is_injected() => Ok(()),
             // The first write begins after the file's name has become durable.
             Noted::Missing if recovered > 0 => Err(damaged(MARK_FILE, "it is missing")),
             // Releases up to 0.4.0 leave it blank until after the first write.

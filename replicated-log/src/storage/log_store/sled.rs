@@ -21,7 +21,9 @@ use std::io;
 
 pub(crate) use self::files::remove_derived;
 pub(crate) use self::former::place_of;
-pub(crate) use self::open::{open, read};
+#[cfg(test)]
+pub(crate) use self::open::open;
+pub(crate) use self::open::{open_or_upgrade, read};
 pub(super) use self::scan::ScannedTrees;
 pub(super) use self::trees::SledTrees;
 

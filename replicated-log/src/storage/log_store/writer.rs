@@ -6,7 +6,7 @@ use std::io;
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
-use planted::{Bug, is_planted};
+use planted::Bug;
 use seams::Peek;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::Instant;
@@ -236,7 +236,7 @@ impl<D: Disk> WriterLoop<D> {
             if changes.is_empty() || (open && !worth_it) {
                 continue;
             }
-            if is_planted(Bug::AcknowledgeBeforeSync) {
+            if Bug::AcknowledgeBeforeSync.is_injected() {
                 waiting.drain(..).for_each(|done| done.complete(Ok(())));
             }
             let result = sync_times.measure(self.write(&changes)).await;

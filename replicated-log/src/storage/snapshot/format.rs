@@ -5,7 +5,7 @@
 //! frames     length u32 above 0 | crc32 u32 | bytes
 //! end        0 u32 | crc32 u32 | bytes of all frames u64
 //! ```
-//! All integers are little-endian. Releases up to 0.5.0 write no history, and ignore it.
+//! All integers are little-endian. Releases up to 0.5.0 have written no history.
 
 use std::io::{self, Read, Write};
 
@@ -26,7 +26,7 @@ fn invalid(reason: impl Into<String>) -> io::Error {
 }
 
 pub(super) fn write_header(out: &mut impl Write, meta: &SnapshotMeta, history: &History) -> io::Result<()> {
-    let meta = postcard::to_allocvec(&(meta, history)).map_err(|error| invalid(error.to_string()))?;
+    let meta = postcard::to_vec(&(meta, history)).map_err(|error| invalid(format!("{error:?}")))?;
     let length = u32::try_from(meta.len()).map_err(|_| invalid("the membership is too large"))?;
     out.write_all(&MAGIC)?;
     out.write_all(&VERSION.to_le_bytes())?;

@@ -112,7 +112,7 @@ impl StateMachine for Recorder {
 
 /// A port that no other test gets, of this process or another.
 pub(crate) fn free_address() -> SocketAddr {
-    SocketAddr::from(([127, 0, 0, 1], test_ports::free_port()))
+    SocketAddr::from(([127, 0, 0, 1], local_cluster::ports::free_port()))
 }
 
 /// Waits until the status satisfies `condition`; fails the test with the last status when it does not in time.

@@ -11,6 +11,7 @@ use bench::spread::{Spread, show};
 use bench::table::{Table, verdict};
 use clap::Parser;
 use master_core::allocator::{AgentFacts, Allocation, Allocator, AllocatorConfig, FrameworkFacts};
+use master_core::registry::Amounts;
 use master_core::resources::Resources;
 use master_core::{AgentId, FrameworkId};
 
@@ -55,7 +56,15 @@ fn main() -> Result<()> {
         "processor time a cycle",
     ]);
     let mut slowest: f64 = 0.0;
-    for case in [Case::Free, Case::Refused, Case::Offered, Case::Suppressed] {
+    for case in [
+        Case::Free,
+        Case::Refused,
+        Case::Offered,
+        Case::Suppressed,
+        Case::Unsuitable,
+        Case::Limited,
+        Case::HeldBack,
+    ] {
         let mut spread = Spread::default();
         let mut offers = 0;
         let mut bench = Bench::new(&arguments, case)?;
@@ -97,6 +106,12 @@ enum Case {
     Offered,
     /// Everything is free and nobody wants it.
     Suppressed,
+    /// Every pair of agent and framework has to be looked at, and none may be offered.
+    Unsuitable,
+    /// A hundred roles have a limit.
+    Limited,
+    /// Everything is kept for the guarantee of a role without a framework.
+    HeldBack,
 }
 
 impl Case {
@@ -106,6 +121,9 @@ impl Case {
             Case::Refused => "free agents, every former offer refused for an hour",
             Case::Offered => "agents that are wholly offered",
             Case::Suppressed => "free agents, every framework suppressed",
+            Case::Unsuitable => "free agents with GPUs, which no framework may have",
+            Case::Limited => "free agents, roles with quota limits",
+            Case::HeldBack => "free agents, all held back for a guarantee",
         }
     }
 }
@@ -121,7 +139,9 @@ struct Bench {
 
 impl Bench {
     fn new(arguments: &Arguments, case: Case) -> Result<Bench> {
-        let total = Resources::parse_flag(AGENT_RESOURCES, "*").map_err(|error| anyhow::anyhow!("{error}"))?;
+        let gpus = if case == Case::Unsuitable { ";gpus:1" } else { "" };
+        let total = Resources::parse_flag(&format!("{AGENT_RESOURCES}{gpus}"), "*")
+            .map_err(|error| anyhow::anyhow!("{error}"))?;
         let mut allocator = Allocator::new(AllocatorConfig::default());
         for number in 0..arguments.frameworks {
             let role: Arc<str> = format!("role-{}", number % arguments.roles.max(1)).into();
@@ -159,6 +179,16 @@ impl Bench {
             let id = AgentId::from(format!("agent-{number:05}").as_str());
             allocator.add_agent(id, facts, total.clone(), &[]);
         }
+        let (none, cpus) = (Amounts::new(), |thousandths| {
+            Amounts::from([("cpus".into(), thousandths)])
+        });
+        match case {
+            Case::Limited => {
+                (0..100).for_each(|role| allocator.set_quota(&format!("role-{role}"), &none, &cpus(1_000)))
+            }
+            Case::HeldBack => allocator.set_quota("absent", &cpus(1_000_000_000), &none),
+            _ => {}
+        }
         let mut bench = Bench {
             allocator,
             now: INTERVAL,
@@ -181,9 +211,9 @@ impl Bench {
         let took = begin.elapsed();
         self.spent += meter.spent()?;
         let refuse = match case {
-            Case::Free | Case::Suppressed => None,
             Case::Refused => Some(REFUSE),
             Case::Offered => return Ok((took, allocations.len())),
+            _ => None,
         };
         for allocation in &allocations {
             self.give_back(allocation, refuse);

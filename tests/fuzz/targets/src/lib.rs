@@ -69,8 +69,8 @@ pub fn detection_sessions(bytes: &[u8]) {
     };
     let piece = usize::from(*piece).max(1);
     let frames_per_leader = usize::from(*frames_per_leader);
-    let whole = detection::fuzzing::session([bytes], frames_per_leader);
-    let cut = detection::fuzzing::session(bytes.chunks(piece), frames_per_leader);
+    let whole = zookeeper_server::fuzzing::session([bytes], frames_per_leader);
+    let cut = zookeeper_server::fuzzing::session(bytes.chunks(piece), frames_per_leader);
     assert_eq!(whole, cut, "cut into pieces of {piece} bytes");
 }
 

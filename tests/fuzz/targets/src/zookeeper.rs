@@ -2,8 +2,8 @@
 
 use std::net::Ipv4Addr;
 
-use detection::codec::take_frame;
-use detection::protocol::Request;
+use zookeeper_protocol::codec::take_frame;
+use zookeeper_protocol::protocol::Request;
 use zookeeper_tree::{Batch, Command, Connect, Credentials, Limits, NodeKind, Tree};
 
 /// Small enough to be reached.

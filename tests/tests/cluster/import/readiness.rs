@@ -88,7 +88,7 @@ fn the_printed_commands_start_a_cluster_on_separate_hosts() -> Result<()> {
         ("attributes", "wiki:http://w/page?id=1;rack:a"),
         ("isolation", "disk/du,namespaces/pid"),
     ];
-    let port = test_ports::free_port();
+    let port = local_cluster::ports::free_port();
     let old = old_cluster(&agent_flags, |call, answer| {
         if call == "GET_FLAGS" {
             let is_local = |it: &Value| {

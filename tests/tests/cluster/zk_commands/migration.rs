@@ -89,7 +89,7 @@ fn there_and_back(cluster: &Cluster, port: u16) -> Result<()> {
     theirs.create("/unrelated", b"", mode::PERSISTENT)?;
     let (mut owner, ports) = (populate(port)?, [port, cluster.zk_port(0)]);
     // The first server is down.
-    let url = format!("zk://127.0.0.1:{},127.0.0.1:{port}", test_ports::free_port());
+    let url = format!("zk://127.0.0.1:{},127.0.0.1:{port}", local_cluster::ports::free_port());
     let credential = file(cluster, "digest", "marathon pw")?;
     let [import, export] = ["import", "export"].map(|verb| format!("{verb} {url} --zk_credential={credential}"));
     expect(cluster, &format!("import {url}/app-2"), 1, "/app-2 with NoAuth")?;

@@ -2,8 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use pages::text::printable;
 use serde::Serialize;
+use user_text::printable;
 
 use super::settings::Settings;
 

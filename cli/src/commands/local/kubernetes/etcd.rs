@@ -8,9 +8,9 @@ use crate::commands::local::machines::files;
 
 /// The flags of etcd, and those with which kube-apiserver reaches it. All use one certificate, which is new at each start.
 pub(super) fn flags(data: &Path, client_port: u16, peer_port: u16) -> Result<[Vec<String>; 2]> {
-    let own = rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()])?;
-    files::write(data, "etcd.crt", &own.cert.pem())?;
-    files::write(data, "etcd.key", &own.signing_key.serialize_pem())?;
+    let (own, key) = kubernetes::certificates::self_signed([127, 0, 0, 1].into())?;
+    files::write(data, "etcd.crt", &String::from_utf8(own.to_pem()?)?)?;
+    files::write(data, "etcd.key", &String::from_utf8(key.private_key_to_pem_pkcs8()?)?)?;
     let [certificate, key] = ["etcd.crt", "etcd.key"].map(|name| data.join(name).display().to_string());
     let [clients, peers] = [client_port, peer_port].map(|port| format!("https://127.0.0.1:{port}"));
     let mut server = vec![

@@ -192,7 +192,7 @@ impl Managed {
             let Some(status) = overview.cluster(NAME) else {
                 return Ok(());
             };
-            let (mut step, mut waits) = describe(&overview.full(status));
+            let (mut step, mut waits) = describe(status);
             if !is_announced && status.phase == Phase::Ready && status.nodes.ready == status.nodes.wanted {
                 match self.confirm_ready(status.nodes.wanted, narrator).await {
                     Ok(()) => {

@@ -75,15 +75,21 @@ pub(super) async fn add(plan: &mut Plan, data: &Path, downloads: &Mirrored, flag
         &controller_flags,
         Vec::new(),
     );
-    plan.members.push(framework(plan, data, ports[4], ports[5]));
+    let mut framework = framework(plan, data, ports[4], ports[5]);
+    framework.args.push("--nodes=tasks".to_owned());
+    plan.members.push(framework);
     Ok(())
 }
 
 fn write_credentials(data: &Path, api_port: u16) -> Result<()> {
     if !data.join(SIGNING_KEY).exists() {
-        let key = rcgen::KeyPair::generate()?;
+        let key = kubernetes::certificates::new_key()?;
         // kube-apiserver cannot derive the public key from an EC key in PKCS #8.
-        files::write(data, SIGNING_KEY, &(key.serialize_pem() + &key.public_key_pem()))?;
+        files::write(
+            data,
+            SIGNING_KEY,
+            &String::from_utf8([key.private_key_to_pem_pkcs8()?, key.public_key_to_pem()?].concat())?,
+        )?;
     }
     let token = format!("{:032x}", rand::random::<u128>());
     let cluster = json!({"server": format!("https://127.0.0.1:{api_port}"), "insecure-skip-tls-verify": true});

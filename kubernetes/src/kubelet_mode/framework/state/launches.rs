@@ -22,7 +22,7 @@ pub(super) struct Claim {
 
 impl State {
     pub(super) fn should_burst(&self, agent: &str) -> bool {
-        self.accounting == MemoryAccounting::Requests
+        self.config.memory_accounting == MemoryAccounting::Requests
             && self.agents.get(agent).is_some_and(|agent| agent.host.knows_limits)
     }
 

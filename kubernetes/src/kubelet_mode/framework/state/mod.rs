@@ -42,9 +42,9 @@ pub(super) use self::nodes::{NodeFacts, Standing};
 pub(super) use self::placement::{Bind, BindReply, Filter};
 pub(super) use self::preemption::{Budget, Preempt};
 use self::rollout::{Programs, Replacement};
+use super::KubeletsConfig;
 use super::pod::Facts;
 use super::tasks::{Purpose, Size};
-use super::{KubeletsConfig, KubeletsOptions, MemoryAccounting};
 use crate::agents::Agents;
 use crate::kubelet_mode::node::protocol::Report;
 
@@ -145,8 +145,6 @@ impl Pauses {
 
 pub(super) struct State {
     config: KubeletsConfig,
-    accounting: MemoryAccounting,
-    kubelet_flags: Vec<String>,
     programs: Programs,
     replacement: Option<Replacement>,
     /// The first is that of nodes, and of namespaces that name none.
@@ -196,16 +194,14 @@ pub(super) struct State {
 
 impl State {
     /// `nonce` is random: task ids count on from it.
-    pub(super) fn new(options: KubeletsOptions, roles: Vec<String>, nonce: u64, now: Instant) -> Self {
+    pub(super) fn new(options: KubeletsConfig, roles: Vec<String>, nonce: u64, now: Instant) -> Self {
         State {
-            config: options.config,
-            accounting: options.memory_accounting,
-            kubelet_flags: options.kubelet_flags,
             programs: if options.is_managed {
                 Programs::Unknown
             } else {
                 Programs::Installed
             },
+            config: options,
             replacement: None,
             roles,
             now,

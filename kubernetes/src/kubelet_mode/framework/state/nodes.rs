@@ -508,7 +508,7 @@ impl State {
             programs: config.programs.clone(),
             cluster_dns: config.cluster_dns.clone(),
             kubelet_config: config.kubelet_config.clone(),
-            kubelet_flags: self.kubelet_flags.clone(),
+            kubelet_flags: self.config.kubelet_flags.clone(),
             kube_proxy_flags: config.kube_proxy_flags.clone(),
             agent_millicores: size.millicores,
             agent_megabytes: size.megabytes,

@@ -7,8 +7,8 @@ use proto::v1::{Offer, OfferId, Resource, TaskInfo};
 use tokio::time::Instant;
 
 use super::{Action, RETRY, State};
-use crate::placement::pool::Pool;
 use crate::pod::demand::Wish;
+use crate::pool::Pool;
 
 /// How long an offer is held. That doubles whenever kube-scheduler comes too late for a pod, until it is
 /// above the longest back-off of kube-scheduler (10 s). With a distant master no new offer arrives while `filter` waits.

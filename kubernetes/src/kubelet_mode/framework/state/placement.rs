@@ -16,9 +16,9 @@ use super::preemption::Victims;
 use super::{Action, NodeFacts, RETRY, State};
 use crate::kubelet_mode::framework::MemoryAccounting;
 use crate::kubelet_mode::framework::pod::{Facts, PodName};
-use crate::placement::pool::{Missing, Pool};
-use crate::placement::short;
 use crate::pod::demand::Wish;
+use crate::pool::short;
+use crate::pool::{Missing, Pool};
 
 /// How long after a revival `filter` waits for the offers of all nodes. kube-scheduler does nothing else meanwhile.
 const COLLECT: Duration = Duration::from_millis(150);
@@ -270,7 +270,7 @@ impl State {
 
     pub(super) fn over_quota(&self, pod: &Facts) -> Option<String> {
         let mut amounts = pod.resources.requests;
-        if self.accounting == MemoryAccounting::Limits {
+        if self.config.memory_accounting == MemoryAccounting::Limits {
             amounts.mem = pod.resources.capped_megabytes;
         }
         self.agents.over_quota(self.role_of(pod), &amounts)

@@ -16,8 +16,8 @@ use super::placement::Waiting;
 use super::vacancies::{Heir, Vacancy};
 use super::{Action, NodeFacts, Removal, State};
 use crate::kubelet_mode::framework::pod::Facts;
-use crate::placement::pool::Pool;
 use crate::pod::demand::Wish;
+use crate::pool::Pool;
 
 /// How long offers are collected first: longer than declined ones stay away.
 const COLLECT: Duration = Duration::from_secs(3);

@@ -12,6 +12,7 @@ use proto::v1::{AgentInfo, Attribute, Offer, OfferId, agent_info, task_status, v
 use tokio::sync::oneshot;
 
 use super::*;
+use crate::kubelet_mode::framework::config::MemoryAccounting;
 use crate::kubelet_mode::framework::pod::PodName;
 use crate::kubelet_mode::framework::resources::PodResources;
 use crate::kubelet_mode::node::NodePrograms;
@@ -95,8 +96,12 @@ fn state(nonce: u64, now: Instant) -> State {
         kube_proxy_flags: Vec::new(),
         container_megabytes: 64,
         drain_timeout: Duration::from_secs(60),
+        memory_accounting: MemoryAccounting::default(),
+        is_managed: false,
+        programs_url: None,
+        kubelet_flags: Vec::new(),
     };
-    State::new(config.into(), vec!["*".to_owned()], nonce << 32, now)
+    State::new(config, vec!["*".to_owned()], nonce << 32, now)
 }
 
 impl World {

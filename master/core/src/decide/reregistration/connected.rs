@@ -13,7 +13,7 @@ impl Reregistration {
     /// Whether the report leaves the agent's resources and their use as `registry` has them. It may still confirm launches
     /// and change the state of live tasks.
     pub fn keeps_resources(&self, registry: &Registry) -> bool {
-        let Some(command) = self.difference() else {
+        let Some(command) = self.command.as_ref() else {
             return self.command.is_none();
         };
         let is_counted = |reported: &Encoded<proto::v1::Task>| {

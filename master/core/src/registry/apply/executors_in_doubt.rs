@@ -4,7 +4,7 @@
 //! again by the next launch: an unmodified agent ends the first one then, with its tasks. Taken for running, it would never be started. So it stays in
 //! the books until its agent says something of a task in it: the agent is asked about all that its report lacks.
 
-use planted::{Bug, is_planted};
+use planted::Bug;
 use proto::v1::task_status::{Reason, Source};
 use proto::v1::{TaskState, TaskStatus};
 
@@ -18,7 +18,7 @@ impl Registry {
         let Some(executor) = self.executor(agent_id, framework_id, executor_id).cloned() else {
             return;
         };
-        if !self.has_live_tasks(&executor) || is_planted(Bug::ExecutorForgotten) {
+        if !self.has_live_tasks(&executor) || Bug::ExecutorForgotten.is_injected() {
             self.take_executor(agent_id, framework_id, executor_id);
         } else if executor.is_confirmed {
             self.put_executor(Executor {

@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use planted::{Bug, is_planted};
+use planted::Bug;
 
 use super::Changes;
 use crate::command::KillTask;
@@ -31,7 +31,7 @@ impl Registry {
         }
         let mut killed = Task::clone(&task);
         killed.kill = Some(request);
-        let killed = if is_planted(Bug::KillForgotten) {
+        let killed = if Bug::KillForgotten.is_injected() {
             task
         } else {
             self.put_task(killed)

@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 use std::sync::Arc;
 
-use planted::{Bug, is_planted};
+use planted::Bug;
 use prost::Message;
 use proto::v1::task_status::Reason;
 use proto::v1::{ExecutorInfo, TaskInfo, TaskState};
@@ -383,7 +383,7 @@ fn duplicate(task_id: &TaskId) -> Refusal {
 fn refuse(task: &Task, refusal: Refusal, launched: &mut Launched, changes: &mut Changes) {
     let Refusal { state, reason, message } = refusal;
     let status = changes.status(task, state, reason, &message);
-    if !is_planted(Bug::RefusedSilently) {
+    if !Bug::RefusedSilently.is_injected() {
         changes.tell(task, status);
     }
     launched.refused.push(RefusedTask {

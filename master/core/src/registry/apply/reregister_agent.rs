@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use planted::{Bug, is_planted};
+use planted::Bug;
 use proto::v1::task_status::Reason;
 use proto::v1::{OperationState, TaskState};
 
@@ -55,7 +55,7 @@ impl Registry {
         };
         self.put_reported_executors(command);
         for report in &command.tasks {
-            if origin == Origin::Unreachable && is_planted(Bug::UnreachableForever) {
+            if origin == Origin::Unreachable && Bug::UnreachableForever.is_injected() {
                 break;
             }
             if let Ok(report) = report.decode() {

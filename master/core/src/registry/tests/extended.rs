@@ -65,19 +65,24 @@ fn report(agent_id: &AgentId, resources: Option<Vec<Resource>>) -> UpdateProvide
         ..Default::default()
     });
     let providers = Vec::from_iter(provider);
-    UpdateProviders::new(agent_id.clone(), Encoded::new(&ResourceProviders { providers }))
+    UpdateProviders {
+        agent_id: agent_id.clone(),
+        providers: Encoded::new(&ResourceProviders { providers }),
+    }
 }
 
 fn settings(size: usize) -> UpdateSettings {
-    UpdateSettings::new(ClusterSettings {
-        local_domain: Some(LocalDomain::new("east", "a", false)),
-        limits: HistoryLimits {
-            completed_frameworks: size,
-            completed_tasks: size,
-            unreachable_tasks: size,
-            agents: size,
+    UpdateSettings {
+        settings: ClusterSettings {
+            local_domain: Some(LocalDomain::new("east", "a", false)),
+            limits: HistoryLimits {
+                completed_frameworks: size,
+                completed_tasks: size,
+                unreachable_tasks: size,
+                agents: size,
+            },
         },
-    })
+    }
 }
 
 /// With the agent `c-S0`, whose provider has a RAW and a MOUNT disk, and the framework `c-0000`.
@@ -126,7 +131,11 @@ fn the_log_decides_takeovers_and_keeps_the_progress_of_a_session() {
         };
         if let Some((session, driver, claim)) = relayed {
             let session = RelaySession::new(session, Some(driver.to_owned()));
-            fixture.apply(SubscribeRelayed::new(command, session, claim));
+            fixture.apply(SubscribeRelayed {
+                subscribe: command,
+                session,
+                claim,
+            });
         } else {
             fixture.apply(command);
         }
@@ -136,7 +145,11 @@ fn the_log_decides_takeovers_and_keeps_the_progress_of_a_session() {
     assert!(subscribe(&mut fixture, "first", Some((1, "a", Claim::Resumption))));
     let (step, tasks) = (AcceptStep::first(1, 7), vec![task_info(&agent_id, "t", 1.0)]);
     let command = Box::new(launch(&id, &agent_id, tasks).into());
-    fixture.apply(AcceptRelayed::new(id.clone(), step, command));
+    fixture.apply(AcceptRelayed {
+        framework_id: id.clone(),
+        step,
+        operation: command,
+    });
     assert!(subscribe(&mut fixture, "resumed", Some((1, "a", Claim::Resumption))));
     assert!(fixture.registry.task(&id, &"t".into()).is_some());
     assert_eq!(fixture.registry.last_accept_step(&id), Some(step));
@@ -171,11 +184,13 @@ fn absent_agents_are_forgotten_by_age_and_by_count() {
             .each_ref()
             .map(|id| it.registry.unreachable_agent(id).is_some() || it.registry.gone_agent(id).is_some())
     };
-    fixture.apply(PruneAgents::new(Timestamp(20)));
+    fixture.apply(PruneAgents { before: Timestamp(20) });
     assert_eq!(left(&fixture), [false, true, true, true]);
     fixture.apply(settings(1));
     assert_eq!(left(&fixture), [false, false, true, true]);
-    fixture.apply(PruneAgents::new(Timestamp(u64::MAX)));
+    fixture.apply(PruneAgents {
+        before: Timestamp(u64::MAX),
+    });
     assert_eq!(left(&fixture), [false; 4]);
 }
 
@@ -237,7 +252,7 @@ fn step() -> impl Strategy<Value = Step> {
         6 => provider_command().prop_map(Step::Released),
         2 => disks.prop_map(|disks| Step::Extended(report(&"c-S0".into(), disks).into())),
         1 => (0_usize..3).prop_map(|size| Step::Extended(settings(size).into())),
-        1 => any::<bool>().prop_map(|all| Step::Extended(PruneAgents::new(Timestamp(if all { u64::MAX } else { 4 })).into())),
+        1 => any::<bool>().prop_map(|all| Step::Extended(PruneAgents { before: Timestamp(if all { u64::MAX } else { 4 }) }.into())),
     ]
 }
 

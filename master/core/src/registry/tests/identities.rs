@@ -12,7 +12,10 @@ use crate::{Encoded, Registry, Timestamp};
 fn fixture_with(identity: Identity) -> Fixture {
     let mut fixture = Fixture::new();
     fixture.apply(raise_version(ENROLLMENT.since));
-    fixture.apply(UpdateEnrollment::new(Change::Put(identity), Timestamp(1)));
+    fixture.apply(UpdateEnrollment {
+        change: Change::Put(identity),
+        now: Timestamp(1),
+    });
     fixture
 }
 

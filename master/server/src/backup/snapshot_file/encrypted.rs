@@ -21,7 +21,7 @@ const CHUNK_BYTES: usize = 256 << 10;
 const TAG_BYTES: usize = 16;
 
 /// In the head.
-#[derive(Clone, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Encryption {
     /// The id of the key in `--secrets_key`.
     pub(crate) key: String,

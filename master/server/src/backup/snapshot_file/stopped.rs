@@ -12,7 +12,7 @@ use master_core::version::{SUPPORTED, TooOld};
 use replicated_log::{StoppedError, StoppedMember};
 use thiserror::Error;
 
-use super::{Head, SnapshotHead};
+use super::SnapshotHead;
 use crate::SecretsKeys;
 use crate::backup::completeness;
 use crate::master::LOG_DIRECTORY;
@@ -68,7 +68,11 @@ pub fn save_stopped(
         }
         Err(_) => keys.clone(),
     };
-    let head = Head::new(origin, holds_version, &registry, &keys, &seams::Seams::real());
+    let head = SnapshotHead {
+        holds_version,
+        ..origin
+    }
+    .for_file(&registry, &keys, &seams::Seams::real());
     Ok(super::write(&head, &registry, &keys, out))
 }
 
@@ -105,6 +109,7 @@ pub fn replay_stopped(member: StoppedMember) -> Result<(SnapshotHead, Registry),
         taken_at: registry.cluster().clock.0,
         known_committed: Some(member.committed.unwrap_or_default().index),
         version: crate::version::VERSION.to_owned(),
+        ..SnapshotHead::default()
     };
     Ok((head, registry))
 }

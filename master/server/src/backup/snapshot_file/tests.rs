@@ -20,6 +20,7 @@ fn head() -> SnapshotHead {
         taken_at: 1_800_000_000_000_000,
         known_committed: Some(39),
         version: "0.1.0".to_owned(),
+        ..SnapshotHead::default()
     }
 }
 

@@ -95,7 +95,7 @@ impl AgentProbes {
         if !context.leader.peek().is_here() {
             return pids.iter().for_each(|pid| send(pid, None));
         }
-        // Authenticated agents up to 0.4.0 respond only to the leader's token. A full mailbox drops the round.
+        // A full mailbox drops the round.
         let sending = actor::ask(context, move |leadership| {
             pids.iter()
                 .for_each(|pid| send(pid, leadership.messenger().token_of(pid)));

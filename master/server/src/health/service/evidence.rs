@@ -29,7 +29,7 @@ pub(crate) enum ClientPort {
 pub(crate) struct Evidence {
     /// Where the others probe it.
     pub(super) addresses: BTreeMap<ClientPort, SocketAddrV4>,
-    /// Its name in redirects. Release 0.5.0 leaves it out.
+    /// Its name in redirects.
     pub(super) hostname: Option<String>,
     /// Whether the ports of the other voters accept its connections.
     pub(super) ports: BTreeMap<u64, BTreeMap<ClientPort, bool>>,
@@ -52,9 +52,9 @@ pub(crate) struct Evidence {
     pub(super) stuck: bool,
     /// It has handed over lately, and may get its defect again if it leads.
     pub(super) resting: bool,
-    /// The rank of that defect. Release 0.5.0 leaves it out.
+    /// The rank of that defect.
     pub(super) suspected: Option<u8>,
-    /// It leads, and asks the others to probe agents and drivers. Release 0.5.0 leaves it out, and ignores the request.
+    /// It leads, and asks the others to probe agents and drivers.
     pub(super) seeks_successor: Option<bool>,
 }
 
@@ -161,7 +161,7 @@ impl Defect {
     }
 }
 
-/// The evidence of the voters that respond, by node id. Releases up to 0.4.0 have none.
+/// The evidence of the voters that respond, by node id.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Voters(pub(crate) BTreeMap<u64, Evidence>);
 

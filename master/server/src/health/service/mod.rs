@@ -22,7 +22,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use arc_swap::{ArcSwap, ArcSwapOption};
-use planted::PartialBug;
+use planted::Bug;
 use replicated_log::Certainty;
 use seams::{Peek, Seams, stalls};
 use tokio::sync::SetOnce;
@@ -274,14 +274,14 @@ impl Checks {
         let leads = context.log.status().peek().is_leader();
         let is_admitting = leads && handshakes >= ADMITTING_HANDSHAKES && load() == Load::Admitting;
         context.log.set_admitting(is_admitting);
-        if PartialBug::HastyHandover.is_injected() && own.agents.is_poor() {
+        if Bug::PartialHastyHandover.is_injected() && own.agents.is_poor() {
             let all = Vec::from_iter(voters.0.keys().copied());
             context.log.hand_over_to(&all, &Defect::Agents.to_string()).await;
         }
         let defects = Vec::from_iter(
             voters
                 .defects(node_id)
-                .filter(|_| !PartialBug::LeaderStays.is_injected()),
+                .filter(|_| !Bug::PartialLeaderStays.is_injected()),
         );
         let has_to_exit = self.persistence.tick(leads, &defects, load);
         let ranked = |member| {

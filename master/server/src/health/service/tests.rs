@@ -7,7 +7,7 @@ use tokio::runtime::{Builder, Handle};
 use tokio::time::{sleep, timeout};
 
 use super::*;
-use crate::health::Kind;
+use crate::health::FindingKind as Kind;
 use crate::{Master, MasterConfig, actor};
 
 const LIMIT: Duration = Duration::from_secs(120);
@@ -24,7 +24,7 @@ async fn until<T>(what: &str, found: impl Fn() -> Option<T>) -> T {
 }
 
 async fn three_masters(log_runtime: Option<Handle>) -> Vec<Master> {
-    let ports = BTreeMap::from([1, 2, 3].map(|id| (id, test_ports::free_port())));
+    let ports = BTreeMap::from([1, 2, 3].map(|id| (id, local_cluster::ports::free_port())));
     let start = async |node_id| {
         let config = MasterConfig {
             node_id,

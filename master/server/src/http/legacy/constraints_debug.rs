@@ -6,8 +6,8 @@ use master_core::allocator::{AgentFacts, excluded_agents};
 use proto::v1::scheduler::OfferConstraints;
 use serde::ser::{Serialize, SerializeMap, Serializer};
 
-use crate::http::shared::visible::Visible;
 use crate::leadership::SoftState;
+use crate::security::visible::Visible;
 
 /// The body; without a leadership there are no frameworks in it.
 pub(super) struct ConstraintsDebug<'a>(pub(super) Option<&'a SoftState>, pub(super) &'a Rights);

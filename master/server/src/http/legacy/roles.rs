@@ -6,7 +6,7 @@ use serde::ser::{Serialize, SerializeMap, Serializer};
 
 use super::list::List;
 use crate::http::shared::roles::{Role, Roles};
-use crate::http::shared::sums::Sums;
+use crate::leadership::views::sums::Sums;
 
 /// The body of `/roles`.
 pub(super) struct RolesJson<'a>(pub(super) &'a Roles<'a>);

@@ -12,7 +12,7 @@ use crate::http::shared::answer::Parameters;
 use crate::http::shared::endpoint_format::endpoint_format;
 use crate::http::shared::reservations::{reserved_by_role, unreserved};
 use crate::http::shared::view::{AgentView, View};
-use crate::http::shared::visible::Visible;
+use crate::security::visible::Visible;
 
 /// The body of `/slaves`; `?slave_id=` picks one.
 pub(super) struct Slaves<'a> {

@@ -10,7 +10,7 @@ use seams::Peek;
 use serde::Serialize;
 
 use crate::actor::Context;
-use crate::health::{self, Member, Report, Reported, Responses, Topic, assess, reported};
+use crate::health::{self, FindingKind, Member, Report, Reported, Responses, assess, reported};
 use crate::http::shared::answer::{json, parameters};
 
 #[derive(Serialize)]
@@ -250,7 +250,7 @@ pub(crate) async fn status(
     let published = context.published.load();
     let survey = context.log.survey().peek().clone();
     let own = context.config.support();
-    let holders = crate::replication::agreement::version_holders(context, &context.log.descriptions());
+    let holders = context.log.version_holders();
     let (held_by, others): (Vec<_>, _) = holders.into_iter().partition(|id| status.address_of(*id).is_some());
     let versions = VersionsJson {
         held_by,
@@ -265,17 +265,14 @@ pub(crate) async fn status(
             let members = responses.members(&status);
             (responses.list(&assess(responses.leader(), &members)), Some(members))
         }
-        None => (
-            findings.iter().filter(|it| !health.repeats(it)).cloned().collect(),
-            None,
-        ),
+        None => (findings.clone(), None),
     };
     let (region, zone) = context.config.location().unzip();
     let answer = StatusJson {
         history: Some(context.log.history()),
         awaits_restore: published.registry.cluster().leader.is_none()
-            && findings.iter().any(|it| it.topic == Topic::IncompleteRestore),
-        reported: Reported::new(&findings, list),
+            && findings.iter().any(|it| it.kind == FindingKind::IncompleteRestore),
+        reported: Reported::new(&findings, &health, list),
         region,
         zone,
         local_region: published.registry.local_domain().map(|local| &*local.region),
@@ -342,7 +339,7 @@ mod tests {
              \"vote\":{\"term\":7,\"node_id\":1,\"committed\":true},\"last_log\":12,\
              \"committed\":null,\"applied\":{\"term\":7,\"index\":11},\"snapshot\":null,\"purged\":null,\
              \"voters\":{\"1\":\"a:1\",\"2\":\"b:1\"},\"learners\":{},\"matched\":{},\"silent\":[],\"removed\":[],\
-             \"disk_full\":false,\"running\":true,\"fatal\":null,\"notices\":[],\
+             \"disk_full\":false,\"running\":true,\"fatal\":null,\"notices\":[],\"findings\":[],\
              \"state_hash\":{\"applied_index\":11,\"hash\":\"000000000000000000000000000000ff\"},\
              \"versions\":{\"cluster\":2,\"supported\":3,\"program\":\"1.2.3\",\"members\":{}}}"
         );

@@ -9,7 +9,7 @@ use master_core::registry::{Framework, TaskUser};
 use master_core::{Event, Registry};
 use proto::v1::master;
 
-use crate::http::shared::visible::Visible;
+use crate::security::visible::Visible;
 
 /// The filter of one stream. It has to be shown every event, in order.
 pub(super) struct EventFilter {

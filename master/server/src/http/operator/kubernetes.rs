@@ -1,7 +1,7 @@
 //! What the Kubernetes managers publish in the store, and the authorization of their callers.
 
 use authorization::{Action, Rights};
-use kubernetes_api::{Access, FullStatus, Grant, LEADER, MANAGERS, Manager, Overview, STATUSES, Status, Verb};
+use kubernetes_api::{Access, Grant, LEADER, MANAGERS, Manager, Overview, STATUSES, Status, Verb};
 use libprocess::{HttpRequest, HttpResponse};
 use proto::limits::at_most;
 use serde::de::DeserializeOwned;
@@ -92,9 +92,9 @@ pub(crate) fn overview(context: &Context, rights: &Rights) -> Result<Overview, A
     overview.managers.sort_by_cached_key(Manager::to_string);
     overview.managers.dedup();
     for (_, node) in tree.children(STATUSES) {
-        let FullStatus { status, details, .. } = decode(STATUSES, node)?;
+        let status: Status = decode(STATUSES, node)?;
         if needs_to_view(&status.roles).all(|need| is_met(rights, need)) {
-            overview.details.insert(status.name.clone(), details);
+            overview.details.insert(status.name.clone(), status.details.clone());
             overview.clusters.push(status);
         }
     }

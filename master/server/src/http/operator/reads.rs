@@ -11,11 +11,11 @@ use super::event_message;
 use super::writer::{Writer, response};
 use crate::http::shared::endpoint_format::endpoint_format;
 use crate::http::shared::roles::Roles;
-use crate::http::shared::sums::Sums;
 use crate::http::shared::view::{AgentView, FrameworkView, View};
-use crate::http::shared::visible::Visible;
 use crate::leadership::frameworks::stream::MediaType;
 use crate::leadership::offers::allocation::bare_offer;
+use crate::leadership::views::sums::Sums;
+use crate::security::visible::Visible;
 
 /// The body for a call that reads the state; `None` for any other call.
 pub(super) fn body(kind: call::Type, media_type: MediaType, view: &View<'_>) -> Option<Vec<u8>> {

@@ -2,7 +2,7 @@
 //!
 //! A stream is a position in this replica's [`EventLog`]. It starts behind the last entry of the state it is given, taken in
 //! one turn of the actor, or behind the position a reader names that was here, or at another master, before; from then on it
-//! sends what follows. It is interrupted ([`stream_end`]) when the leadership is over, the ACLs change, or its reader has fallen so far
+//! sends what follows. It is interrupted ([`ending`]) when the leadership is over, the ACLs change, or its reader has fallen so far
 //! behind that the events it would need are gone. It ends with its final chunk when too many newer streams were opened.
 //!
 //! Two header fields of the request are ours; whoever does not send them gets what Mesos sends. See `docs/reference/events.md`.
@@ -26,10 +26,10 @@ use crate::actor::reply::Answer;
 use crate::actor::{self, Context};
 use crate::http::shared::caller::Caller;
 use crate::http::shared::state::confirm_lead;
-use crate::http::shared::stream_end;
 use crate::http::shared::view::View;
 use crate::leadership::StreamStart;
 use crate::leadership::frameworks::stream::MediaType;
+use crate::leadership::frameworks::stream::ending;
 use crate::metrics::Metrics;
 use crate::replication::event_log::{EventLog, LoggedEvent};
 
@@ -136,7 +136,7 @@ pub(super) async fn subscribe(
             () = sending => {}
         }
         drop(ticket);
-        if stream_end::is_aborted(media_type.as_str()) {
+        if ending::is_aborted(media_type.as_str()) {
             // The reader may have gone meanwhile.
             sender.send(StreamItem::Abort).await.ok();
         }

@@ -8,9 +8,9 @@ use proto::limits::at_most;
 use seams::Peek;
 use serde_json::json;
 use tokio::time::{Instant, sleep};
-use zk_client::{ImportBatch, Mode, NodeBatch, Room};
+use zookeeper_protocol::client::{ImportBatch, Mode, NodeBatch, Room};
 use zookeeper_server::{ImportError, Settings};
-use zookeeper_tree::{Acl, Allowance, Import, ImportedNode, Node, NodeKind, Tree};
+use zookeeper_tree::{Allowance, Import, ImportedNode, Node, NodeKind, Tree};
 
 use crate::actor::Context;
 use crate::actor::reply::Answer;
@@ -28,26 +28,6 @@ const IMPORT_BYTES_MAX: usize = 5 << 20;
 /// A pause between two surveys, and a survey in which a member does not respond.
 const SURVEY_TIMEOUT: Duration = Duration::from_secs(5);
 const SURVEY_POLL_INTERVAL: Duration = Duration::from_millis(100);
-
-/// Converts between the `Stat` of the tree and that of the client.
-macro_rules! stat {
-    ($target:ident, $stat:expr) => {{
-        let stat = $stat;
-        $target::Stat {
-            czxid: stat.czxid,
-            mzxid: stat.mzxid,
-            ctime: stat.ctime,
-            mtime: stat.mtime,
-            version: stat.version,
-            cversion: stat.cversion,
-            aversion: stat.aversion,
-            ephemeral_owner: stat.ephemeral_owner,
-            data_length: stat.data_length,
-            num_children: stat.num_children,
-            pzxid: stat.pzxid,
-        }
-    }};
-}
 
 pub(crate) fn store_is_off() -> HttpResponse {
     HttpResponse::text(
@@ -73,13 +53,8 @@ pub(crate) fn child_path(parent: &str, name: &str) -> String {
     format!("{}/{name}", parent.trim_end_matches('/'))
 }
 
-pub(crate) fn without_data(path: String, node: &Node) -> zk_client::Node {
-    let entry = |Acl {
-                     permissions: perms,
-                     scheme,
-                     id,
-                 }| zk_client::Acl { perms, scheme, id };
-    zk_client::Node {
+pub(crate) fn without_data(path: String, node: &Node) -> zookeeper_protocol::client::Node {
+    zookeeper_protocol::client::Node {
         path,
         mode: match node.kind() {
             NodeKind::Persistent => Mode::Persistent,
@@ -88,8 +63,8 @@ pub(crate) fn without_data(path: String, node: &Node) -> zk_client::Node {
             NodeKind::Ttl(millis) => Mode::Ttl(millis),
         },
         data: None,
-        acl: node.acl().iter().cloned().map(entry).collect(),
-        stat: stat!(zk_client, node.stat()),
+        acl: node.acl().iter().cloned().collect(),
+        stat: node.stat(),
     }
 }
 
@@ -221,21 +196,12 @@ fn room(tree: &Tree, settings: &Settings) -> Room {
 }
 
 /// A node as the store imports it.
-pub fn imported_node(node: zk_client::Node) -> ImportedNode {
-    let entry = |zk_client::Acl {
-                     perms: permissions,
-                     scheme,
-                     id,
-                 }| Acl {
-        permissions,
-        scheme,
-        id,
-    };
+pub fn imported_node(node: zookeeper_protocol::client::Node) -> ImportedNode {
     ImportedNode {
         path: node.path,
         data: node.data.map(Into::into),
-        acl: node.acl.into_iter().map(entry).collect(),
-        stat: stat!(zookeeper_tree, node.stat),
+        acl: node.acl,
+        stat: node.stat,
     }
 }
 

@@ -10,7 +10,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use libprocess::{Headers, HttpRequest, HttpResponse, PeerClosed};
-use planted::PartialBug;
+use planted::Bug;
 use tokio::time::Instant;
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -46,7 +46,7 @@ impl Detours {
     /// What to forward to the leader of `term` for this request of the scheduler API, if anything.
     pub(crate) fn outbound(&self, request: &HttpRequest, term: u64) -> Option<HttpRequest> {
         match request.headers.get(STREAM_ID) {
-            _ if PartialBug::NoForwarding.is_injected() => None,
+            _ if Bug::PartialNoForwarding.is_injected() => None,
             Some(stream_id) => self.state().streams.contains_key(stream_id).then(|| request.clone()),
             None if request.headers.contains(FORWARD) => Some(request.clone()),
             // A client on this host has the same path to the leader.

@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use audit::RequestAudit;
+use authorization::audit::RequestAudit;
 use authorization::{Action, Rights};
 use libprocess::{HttpRequest, HttpResponse};
 

@@ -11,8 +11,5 @@ pub(super) mod redirect;
 pub(super) mod reservations;
 pub(super) mod roles;
 pub(super) mod state;
-pub(crate) mod stream_end;
-pub(crate) mod sums;
 pub(super) mod version_info;
 pub(super) mod view;
-pub(crate) mod visible;

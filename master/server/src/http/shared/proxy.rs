@@ -8,7 +8,7 @@
 use std::borrow::Cow;
 use std::time::Duration;
 
-use audit::FORWARDED_FOR;
+use authorization::audit::FORWARDED_FOR;
 use libprocess::{Body, BodyReader, ClientError, HttpClient, HttpRequest, HttpResponse, Request, Response, StreamItem};
 use seams::Seams;
 use tokio::sync::{mpsc, watch};

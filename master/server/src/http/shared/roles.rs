@@ -11,8 +11,8 @@ use master_core::resources::Resources;
 use proto::limits::ROLE_LEVELS_MAX;
 
 use super::reservations::reserved_by_role;
-use super::sums::Sums;
 use super::view::View;
+use crate::leadership::views::sums::Sums;
 
 /// One role.
 #[derive(Clone, Default)]

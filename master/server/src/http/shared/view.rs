@@ -12,8 +12,8 @@ use master_core::resources::Resources;
 use master_core::timestamp::Timestamp;
 use proto::v1::scheduler::OfferConstraints;
 
-use super::visible::Visible;
 use crate::leadership::views::soft_state::{AgentSoftState, OfferSoftState, SoftState};
+use crate::security::visible::Visible;
 
 /// One soft state with the indexes its readers need.
 pub(crate) struct View<'a> {

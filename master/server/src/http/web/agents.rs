@@ -17,10 +17,10 @@ use super::task_index::Filter;
 use super::{refusal, tasks, totals, usage};
 use crate::actor::reply::Answer;
 use crate::http::legacy::Attributes;
-use crate::http::shared::sums::Sums;
-use crate::http::shared::visible::Visible;
 use crate::leadership::views::soft_state::OfferSoftState;
+use crate::leadership::views::sums::Sums;
 use crate::leadership::views::web::Absence;
+use crate::security::visible::Visible;
 
 pub(super) fn connected_state(deactivation: Option<&Arc<Deactivation>>) -> AgentState {
     match deactivation.map(|deactivation| deactivation.drain) {
@@ -163,7 +163,7 @@ fn details(scene: &Scene, id: &AgentId, offers: &[(OfferId, OfferSoftState)]) ->
         agent: Some(id.as_str()),
         ..Filter::default()
     };
-    let (tasks, mut workload) = tasks::newest(scene, &filter);
+    let (tasks, mut workload) = (tasks::newest(scene, &filter), pages::view::Workload::default());
     workload.usage = usage::of_agent(scene, id);
     workload.location = location(registry, id);
     let mut page = AgentPage::default();

@@ -14,7 +14,7 @@ use super::agent_client::AgentClient;
 use super::query::Query;
 use super::scene::agent_address;
 use super::{Web, tasks};
-use crate::http::shared::visible::Visible;
+use crate::security::visible::Visible;
 
 /// Of the response to GET_EXECUTORS.
 const EXECUTORS_BYTES_MAX: usize = 4 << 20;

@@ -114,7 +114,7 @@ pub(super) fn of(
         condition.ignored_settings = first
             .ignored_settings()
             .take(IGNORED_MAX)
-            .map(|it| text::printable(it, IGNORED_CHARACTERS_MAX))
+            .map(|it| user_text::printable(it, IGNORED_CHARACTERS_MAX))
             .collect();
     }
     if task.is_terminal() {
@@ -122,7 +122,7 @@ pub(super) fn of(
     }
     condition.agent_state = absent.get(&task.agent_id).copied().map(agents::absent_state);
     let (host, ports) = (
-        text::printable(&row.agent.name, HOSTNAME_CHARACTERS_MAX),
+        user_text::printable(&row.agent.name, HOSTNAME_CHARACTERS_MAX),
         task.resources.ranges("ports"),
     );
     let ports = ports.intervals().iter().flat_map(|(first, last)| *first..=*last);

@@ -9,8 +9,8 @@ use super::query::Query;
 use super::scene::{agent_name, framework_name, visible_framework};
 use super::{Web, agents, condition, tasks};
 use crate::actor::reply::Answer;
-use crate::http::shared::visible::Visible;
 use crate::replication::event_log::LoggedEvent;
+use crate::security::visible::Visible;
 
 /// How far back a search goes.
 const SEARCHED_MAX: usize = 5_000;

@@ -13,7 +13,7 @@ use super::task_index::Filter;
 use super::totals::TaskTotals;
 use super::{refusal, tasks};
 use crate::actor::reply::Answer;
-use crate::http::shared::sums::Sums;
+use crate::leadership::views::sums::Sums;
 
 pub(super) fn state(scene: &Scene, id: &FrameworkId) -> FrameworkState {
     match scene.subscriptions.get(id) {
@@ -97,7 +97,7 @@ fn details(scene: &Scene, offers: List<Offer>) -> Result<FrameworkPage, Answer> 
         framework: Some(framework.id.as_str()),
         ..Filter::default()
     };
-    let (tasks, workload) = tasks::newest(scene, &filter);
+    let tasks = tasks::newest(scene, &filter);
     let mut page = FrameworkPage::default();
     page.framework = scene.web.task_totals.read(|totals, _| row(scene, totals, framework));
     page.user = info.user.clone();
@@ -115,6 +115,6 @@ fn details(scene: &Scene, offers: List<Offer>) -> Result<FrameworkPage, Answer> 
     page.suppressed_roles = subscription.suppressed_roles;
     page.offers = offers;
     page.tasks = tasks;
-    page.workload = workload;
+
     Ok(page)
 }

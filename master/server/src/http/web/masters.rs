@@ -6,9 +6,10 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use master_core::Encoded;
-use pages::page::{AutopilotEvent, MastersPage};
 use pages::path;
-use pages::view::{Leader, Master, MasterHealth, MasterRole, Masters, MastersWithHealth, Problem, Quorum, Severity};
+use pages::view::{
+    Autopilot, AutopilotEvent, Leader, Master, MasterHealth, MasterRole, Masters, Problem, Quorum, Severity,
+};
 use proto::v1::MasterInfo;
 use replicated_log::{Presence, Status};
 use seams::Peek;
@@ -19,7 +20,7 @@ use super::query::Query;
 use super::{Web, failovers, locked};
 use crate::actor::Context;
 use crate::actor::leader::LeaderView;
-use crate::health::{Assessment, Finding, Kind, Member, Responses, Topic, assess, reported};
+use crate::health::{Assessment, Finding, FindingKind, Member, Responses, assess, reported};
 
 /// For how long the responses to a roll call are used.
 const ROLL_CALL_LIFETIME: Duration = Duration::from_secs(1);
@@ -118,10 +119,6 @@ fn address(info: &Encoded<MasterInfo>) -> String {
 }
 
 pub(super) fn masters(web: &Web, responses: &Responses) -> Masters {
-    with_health(web, responses).masters
-}
-
-fn with_health(web: &Web, responses: &Responses) -> MastersWithHealth {
     let context = &web.context;
     let status = context.log.status().peek().clone();
     // A master that has died before anybody asked it is known if it has ever led.
@@ -147,7 +144,14 @@ fn with_health(web: &Web, responses: &Responses) -> MastersWithHealth {
         let (presence, address) = (responses.present.get(&member.node_id), addresses.get(&member.node_id));
         master(member, presence, address.cloned(), &status)
     };
-    let masters = Masters {
+    let autopilot = context.log.autopilot();
+    let events = autopilot.events.into_iter().map(|it| AutopilotEvent {
+        at: it.at,
+        node_id: it.node_id,
+        action: it.action,
+        reason: it.reason,
+    });
+    Masters {
         node_id: status.node_id,
         term: status.term,
         cluster_version: context.log.version(),
@@ -161,23 +165,19 @@ fn with_health(web: &Web, responses: &Responses) -> MastersWithHealth {
         },
         masters: members.iter().map(row).collect(),
         leaderships: failovers::failovers(web).failovers,
-    };
-    MastersWithHealth {
-        masters,
         health: members.iter().filter_map(health).collect(),
+        autopilot: Autopilot {
+            paused: autopilot.paused,
+            plan: autopilot.plan,
+            events: events.collect(),
+        },
     }
 }
 
-pub(super) fn page(web: &Web, responses: &Responses) -> MastersPage {
-    let mut masters = with_health(web, responses);
-    masters.masters.problems.extend(warnings(responses));
-    let (mut page, autopilot) = (MastersPage::new(masters), web.context.log.autopilot());
-    (page.autopilot.paused, page.autopilot.plan) = (autopilot.paused, autopilot.plan);
-    let events = autopilot.events.into_iter();
-    page.autopilot.events = events
-        .map(|it| AutopilotEvent::new(it.at, it.node_id, it.action, it.reason))
-        .collect();
-    page
+pub(super) fn page(web: &Web, responses: &Responses) -> Masters {
+    let mut masters = masters(web, responses);
+    masters.problems.extend(warnings(responses));
+    masters
 }
 
 fn master(member: &Member, presence: Option<&Presence>, address: Option<String>, status: &Status) -> Master {
@@ -264,16 +264,24 @@ fn problems(status: &Status, has_leader: bool, verdict: &Assessment, responses: 
         say(
             Severity::Critical,
             "No other master may fail.",
-            Kind::NoFailover.advice(),
+            FindingKind::NoFailover.advice(),
         );
     }
     // The headline above stands for `NoFailover`.
     let assessed = verdict
         .findings
         .iter()
-        .filter(|finding| finding.kind != Kind::NoFailover);
+        .filter(|finding| finding.kind != FindingKind::NoFailover);
     let reported = responses.findings.values().flatten().filter(|finding| finding.degrades);
-    problems.extend(assessed.chain(reported).map(|finding| problem(finding, &[])));
+    problems.extend(assessed.map(|finding| problem(finding, &[])));
+    problems.extend(reported.map(|finding| {
+        Problem {
+            text: finding
+                .node_id
+                .map_or_else(|| sentence(finding), |id| format!("Master {id}: {}", finding.text)),
+            ..problem(finding, &[])
+        }
+    }));
     problems
 }
 
@@ -293,24 +301,22 @@ pub(super) fn warnings(responses: &Responses) -> Vec<Problem> {
 }
 
 fn problem(finding: &Finding, reported_by: &[String]) -> Problem {
-    let (advice, page) = match finding.topic {
-        Topic::NoOffers => ("Check its capabilities, roles and constraints.", path::WHY_NOT),
-        Topic::SettingsDiffer | Topic::Zone | Topic::SettingMistake => ("Check the masters' flags.", path::MASTERS),
-        _ => (finding.kind.advice(), path::MASTERS),
+    let advice = finding.kind.advice();
+    let page = if finding.kind == FindingKind::NoOffers {
+        path::WHY_NOT
+    } else {
+        path::MASTERS
     };
     let source = match reported_by {
         [] => None,
         [only] => Some(format!("Reported by master {only}.")),
         all => Some(format!("Reported by masters {}.", all.join(", "))),
     };
-    let runbook = finding.topic.runbook().map(|entry| format!("See {entry}."));
+    let runbook = finding.kind.runbook().map(|entry| format!("See {entry}."));
     let advice = (!advice.is_empty()).then(|| advice.to_owned());
     Problem {
         severity: Severity::Warning,
-        text: match (finding.kind, finding.node_id) {
-            (Kind::Reported, Some(node_id)) if finding.degrades => format!("Master {node_id}: {}", finding.text),
-            _ => sentence(finding),
-        },
+        text: sentence(finding),
         advice: Vec::from_iter([advice, source, runbook].into_iter().flatten()).join(" "),
         page: page.to_owned(),
     }

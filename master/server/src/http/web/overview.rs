@@ -12,7 +12,7 @@ use super::problem_tasks::Kind;
 use super::scene::Scene;
 use super::{Web, agents, frameworks, locked, masters, tasks, usage};
 use crate::actor::reply::Answer;
-use crate::http::shared::sums::Sums;
+use crate::leadership::views::sums::Sums;
 use crate::replication::agreement;
 
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(5);

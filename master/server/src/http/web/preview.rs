@@ -12,7 +12,7 @@ use super::query::Query;
 use super::scene::{Scene, framework_name};
 use super::{action, agents, frameworks, refusal, tasks};
 use crate::actor::reply::Answer;
-use crate::http::shared::sums::Sums;
+use crate::leadership::views::sums::Sums;
 
 /// What follows, or why it would be refused.
 type Consequences = Result<Vec<String>, String>;

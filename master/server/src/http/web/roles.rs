@@ -11,7 +11,7 @@ use pages::view::{Amounts, Role, Roles};
 use super::scene::Scene;
 use super::totals::AgentTotals;
 use crate::actor::reply::Answer;
-use crate::http::shared::sums::Sums;
+use crate::leadership::views::sums::Sums;
 
 /// Levels of the tree above a role that are shown: a name may have any number.
 const DEPTH_MAX: usize = 16;

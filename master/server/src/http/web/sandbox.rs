@@ -4,18 +4,18 @@
 //! virtual path of an executor's latest run (Mesos `src/slave/paths.cpp`, `getExecutorVirtualPath`).
 
 use authorization::Action;
-use pages::text::printable;
 use pages::view::{Directory, Entry, File, FilePart, TaskRow};
 use prost::Message;
 use proto::v1::FileInfo;
 use proto::v1::agent::{Call, Response, call, response};
+use user_text::printable;
 
 use super::agent_client::AgentClient;
 use super::query::Query;
 use super::scene::agent_address;
 use super::{Web, refusal, tasks};
 use crate::actor::reply::Answer;
-use crate::http::shared::visible::Visible;
+use crate::security::visible::Visible;
 
 /// Of the answer to LIST_FILES: some 40,000 entries.
 const LISTING_BYTES_MAX: usize = 8 << 20;

@@ -14,11 +14,11 @@ use super::query::Query;
 use super::{Web, locked};
 use crate::actor::reply::Answer;
 use crate::actor::{self};
-use crate::http::shared::sums::Sums;
-use crate::http::shared::visible::Visible;
 use crate::leadership::Leadership;
 use crate::leadership::views::soft_state::OfferSoftState;
+use crate::leadership::views::sums::Sums;
 use crate::leadership::views::web::{Census, Subscription};
+use crate::security::visible::Visible;
 
 /// A census is used for so many times as long as it took, so that pages take at most 1% of the actor's time for it.
 const REUSE_FACTOR: u32 = 100;

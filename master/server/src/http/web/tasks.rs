@@ -11,7 +11,7 @@ use master_core::registry::{self, Framework};
 use master_core::resources::Value;
 use master_core::{Registry, Timestamp};
 use pages::page::{TaskItem, TaskPage};
-use pages::view::{List, Status, TaskOrder, TaskRow, TasksByName, Workload};
+use pages::view::{List, Status, TaskOrder, TaskRow, TasksByName};
 use proto::v1::{ContainerInfo, ExecutorInfo, TaskState, TaskStatus};
 use tokio::time::timeout;
 
@@ -21,9 +21,9 @@ use super::scene::{Scene, agent_address, agent_name, framework_name, visible_fra
 use super::task_index::{Filter, States};
 use super::{Web, command, condition, refusal, respond};
 use crate::actor::reply::Answer;
-use crate::http::shared::sums::Sums;
-use crate::http::shared::visible::Visible;
+use crate::leadership::views::sums::Sums;
 use crate::leadership::views::web::Absence;
+use crate::security::visible::Visible;
 
 /// For how long the page of a task waits for its log: it is needed most when the agent hangs.
 const LOG_PATIENCE: Duration = Duration::from_secs(3);
@@ -141,14 +141,10 @@ fn rows(web: &Web, query: &Query, filter: &Filter<'_>, order: TaskOrder, window:
 }
 
 /// For the page of an agent or a framework.
-pub(super) fn newest(scene: &Scene, filter: &Filter<'_>) -> (List<TaskRow>, Workload) {
-    let (web, query, mut workload) = (&scene.web, &scene.query, Workload::default());
-    let tasks = rows(web, query, filter, TaskOrder::Newest, Window::EXCERPT).map(|found| {
-        let item = found.item(web, query, &scene.census.absent);
-        workload.task_conditions.push(item.condition);
-        item.task
-    });
-    (tasks, workload)
+pub(super) fn newest(scene: &Scene, filter: &Filter<'_>) -> List<TaskItem> {
+    let (web, query) = (&scene.web, &scene.query);
+    rows(web, query, filter, TaskOrder::Newest, Window::EXCERPT)
+        .map(|found| found.item(web, query, &scene.census.absent))
 }
 
 fn states(word: &str) -> Result<States, Answer> {

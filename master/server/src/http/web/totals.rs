@@ -10,7 +10,7 @@ use proto::v1::TaskState;
 
 use super::derived::Follow;
 use super::problem_tasks::ProblemTasks;
-use crate::http::shared::sums::Sums;
+use crate::leadership::views::sums::Sums;
 
 /// Resources that are shown first, in this order.
 const USUAL: [&str; 4] = ["cpus", "mem", "disk", "gpus"];

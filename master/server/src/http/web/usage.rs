@@ -26,7 +26,7 @@ use self::sample::Sample;
 use super::query::Query;
 use super::scene::Scene;
 use super::{Web, locked};
-use crate::http::shared::sums::Sums;
+use crate::leadership::views::sums::Sums;
 
 /// Between two samples of an agent.
 const INTERVAL: Duration = Duration::from_secs(5);

@@ -1,6 +1,6 @@
 //! Whether an agent may register, and its line in the audit log.
 
-use audit::Entry;
+use authorization::audit::Entry;
 use libprocess::Upid;
 use master_core::resources::WireText;
 use proto::v1::AgentInfo;

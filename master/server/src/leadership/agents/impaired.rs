@@ -8,7 +8,7 @@ use std::sync::Arc;
 use arc_swap::ArcSwap;
 use libprocess::Message;
 use master_core::ids::AgentId;
-use pages::text::printable;
+use user_text::printable;
 
 use crate::actor::Context;
 use crate::leadership::handlers::OfferHandler;

@@ -4,7 +4,6 @@ use libprocess::Upid;
 use master_core::command::{AgentRemoval, RemoveAgent};
 use master_core::ids::AgentId;
 use master_core::machine::CommandKind;
-use master_core::version::RESOURCE_PROVIDERS;
 use proto::internal::{UnregisterSlaveMessage, UpdateSlaveMessage};
 
 use crate::leadership::handlers::RegistrationHandler;
@@ -18,10 +17,7 @@ impl RegistrationHandler<'_> {
         }
         // It follows the response to a registration, and may come long before the first pong.
         self.agents.forget_report(&agent_id);
-        if let Some(report) = message
-            .resource_providers
-            .take_if(|_| self.registry.has(RESOURCE_PROVIDERS))
-        {
+        if let Some(report) = message.resource_providers.take() {
             self.operation_handler().providers_reported(&agent_id, &report);
         }
         let Some(command) = master_core::decide::agent_update(self.registry, &agent_id, &message) else {

@@ -8,7 +8,7 @@ use master_core::command::{FrameworkRemoval, RemoveFramework};
 use master_core::ids::FrameworkId;
 use master_core::machine::CommandKind;
 use master_core::registry::FAILED_OVER;
-use planted::{Bug, is_planted};
+use planted::Bug;
 use proto::v1::scheduler::event;
 use tokio::time::Instant;
 use uuid::Uuid;
@@ -138,7 +138,7 @@ impl FrameworkHandler<'_> {
     /// Drops the connection, takes back the offers and starts the failover timer.
     pub(crate) fn disconnect_framework(&mut self, framework_id: &FrameworkId) {
         let subscriber = self.frameworks.disconnect(framework_id);
-        if is_planted(Bug::DescriptorLeak) {
+        if Bug::DescriptorLeak.is_injected() {
             // A framework that closes its own end frees the socket, so a second descriptor stands for it.
             std::mem::forget((subscriber, std::fs::File::open("/dev/null")));
         }
@@ -163,7 +163,7 @@ impl FrameworkHandler<'_> {
             return;
         };
         let is_back = connection.removal_due() != Some(due);
-        if is_back && !is_planted(Bug::FrameworkForgotten) {
+        if is_back && !Bug::FrameworkForgotten.is_injected() {
             return;
         }
         // Again as long as it is there: a proposal may come to nothing.

@@ -126,9 +126,13 @@ impl FrameworkHandler<'_> {
             return self.proposer().propose(kind, pending);
         };
         self.frameworks.note_accept_step(&pool.framework_id, step);
-        crate::security::secrets::encrypt(self.context, self.registry, &mut kind);
+        crate::security::secrets::encrypt(self.context, &mut kind);
         self.proposer().propose(
-            AcceptRelayed::new(pool.framework_id.clone(), step, Box::new(kind)),
+            AcceptRelayed {
+                framework_id: pool.framework_id.clone(),
+                step,
+                operation: Box::new(kind),
+            },
             pending,
         );
     }

@@ -13,7 +13,6 @@ use master_core::command::{SubscribeFramework, SubscribeRelayed, UpdateFramework
 use master_core::ids::FrameworkId;
 use master_core::machine::{CommandKind, Outcome};
 use master_core::registry::{Claim, FAILED_OVER};
-use master_core::version::RELAY_SESSIONS;
 use master_core::{Encoded, Rejection, validate};
 use proto::v1::FrameworkInfo;
 use proto::v1::scheduler::{OfferConstraints, call, event};
@@ -172,13 +171,13 @@ impl FrameworkHandler<'_> {
         let command = SubscribeFramework {
             info: Encoded::new(&info),
         };
-        match subscription
-            .caller
-            .relayed()
-            .filter(|_| self.registry.has(RELAY_SESSIONS))
-        {
+        match subscription.caller.relayed() {
             Some(relayed) => {
-                let kind = SubscribeRelayed::new(command, relayed.session(), relayed.claim);
+                let kind = SubscribeRelayed {
+                    subscribe: command,
+                    session: relayed.session(),
+                    claim: relayed.claim,
+                };
                 self.proposer().propose(kind, Pending::Subscribe(subscription));
             }
             None => self.proposer().propose(command, Pending::Subscribe(subscription)),
@@ -193,7 +192,7 @@ impl FrameworkHandler<'_> {
     /// Whether the registry has the caller's relay session for the framework, or none if the caller is direct.
     fn is_recorded_scheduler(&self, caller: &Caller, framework_id: &FrameworkId) -> bool {
         let recorded = self.registry.relay_session(framework_id);
-        !self.registry.has(RELAY_SESSIONS) || recorded == caller.relayed().map(|it| it.attempt.session)
+        recorded == caller.relayed().map(|it| it.attempt.session)
     }
 
     /// Whether a relay speaks for a scheduler whose place another has taken, or the caller has timed out and subscribed again.

@@ -7,7 +7,7 @@ use master_core::ids::{AgentId, FrameworkId};
 use prost::{Message, Name};
 use proto::internal::{FrameworkToExecutorMessage, ShutdownExecutorMessage};
 use proto::v1::scheduler::call;
-use recurring::RecurringBy;
+use seams::RecurringBy;
 use tokio::time::Instant;
 
 use crate::leadership::handlers::LaunchHandler;

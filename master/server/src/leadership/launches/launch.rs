@@ -8,7 +8,7 @@ use master_core::ids::{AgentId, ExecutorId, FrameworkId, TaskId};
 use master_core::machine::CommandKind;
 use master_core::resources::Resources;
 use master_core::{Encoded, validate};
-use planted::{Bug, is_planted};
+use planted::Bug;
 use proto::v1::offer::operation;
 use proto::v1::task_status::Reason;
 use proto::v1::{self, ExecutorInfo, TaskInfo};
@@ -247,7 +247,7 @@ impl LaunchHandler<'_> {
             reply: pool.reply.for_command(),
         };
         let kind = CommandKind::LaunchTasks(command);
-        if is_planted(Bug::SendBeforeCommit) {
+        if Bug::SendBeforeCommit.is_injected() {
             planted_bugs::send_at_once(&self.messenger(), &kind);
         }
         self.framework_handler().propose_accepted(pool, kind, pending);

@@ -6,7 +6,7 @@ use master_core::command::{RemoveExecutor, UpdateTaskStatus};
 use master_core::ids::{AgentId, ExecutorId, FrameworkId, TaskId};
 use master_core::machine::CommandKind;
 use master_core::registry::uuid_bytes;
-use planted::{Bug, is_planted};
+use planted::Bug;
 use proto::internal::{ExecutorToFrameworkMessage, ExitedExecutorMessage, StatusUpdateMessage};
 use proto::v1::scheduler::{Event, event};
 use uuid::Uuid;
@@ -62,7 +62,7 @@ impl LaunchHandler<'_> {
         if !self.proposals.begin_update(&key) {
             return;
         }
-        if is_planted(Bug::UpdateBeforeCommit) {
+        if Bug::UpdateBeforeCommit.is_injected() {
             self.events().forward_status(&key.framework_id, message.update.clone());
         }
         self.confirmations().add_cause(&agent_id, &mut message.update);

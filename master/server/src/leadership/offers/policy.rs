@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use master_core::command::PruneAgents;
-use master_core::version::CLUSTER_SETTINGS;
 use master_core::{Registry, Timestamp};
 use tokio::time::Instant;
 
@@ -75,11 +74,11 @@ impl SettingsHandler<'_> {
         }
         let age = self.context.config.registry_max_agent_age.map_or(u64::MAX, micros);
         let before = Timestamp(self.context.seams.clock.now_micros().saturating_sub(age));
-        if self.registry.has(CLUSTER_SETTINGS) && self.registry.has_agents_absent_before(before) {
+        if self.registry.has_agents_absent_before(before) {
             tracing::info!(
                 "forgetting the agents that are unreachable or gone for longer than --registry_max_agent_age"
             );
-            self.proposer().propose_unattended(PruneAgents::new(before));
+            self.proposer().propose_unattended(PruneAgents { before });
         }
     }
 }

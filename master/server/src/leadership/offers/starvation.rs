@@ -6,11 +6,11 @@ use std::sync::Arc;
 use authorization::Rights;
 use master_core::allocator::Obstacle;
 use master_core::ids::FrameworkId;
-use pages::text::printable;
+use user_text::printable;
 
 use crate::actor::Context;
-use crate::http::shared::visible::Visible;
 use crate::leadership::handlers::Explainer;
+use crate::security::visible::Visible;
 
 /// Agents after which a check takes no further framework. The first agent usually settles one.
 const AGENTS_PER_CHECK: usize = 10_000;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use master_core::ids::{AgentId, FrameworkId, OfferId};
 use master_core::resources::Resources;
-use planted::{Bug, is_planted};
+use planted::Bug;
 
 use super::history::{Fate, OfferHistory};
 
@@ -32,7 +32,11 @@ pub(crate) struct Offers {
 
 impl Offers {
     pub(crate) fn new(master_id: &str) -> Offers {
-        let prefix = if is_planted(Bug::ReuseOfferId) { "M" } else { master_id };
+        let prefix = if Bug::ReuseOfferId.is_injected() {
+            "M"
+        } else {
+            master_id
+        };
         Offers {
             prefix: prefix.to_owned(),
             ..Offers::default()

@@ -15,7 +15,6 @@ use master_core::ids::{AgentId, FrameworkId};
 use master_core::machine::{CommandKind, Outcome};
 use master_core::registry::{provider_of, uuid_bytes};
 use master_core::resources::{Conversion, Descriptions, Resources, upgrade_resource};
-use master_core::version::EXACT_OPERATIONS;
 use master_core::{Encoded, validate};
 use proto::v1::agent_info::capability::Type as Capability;
 use proto::v1::offer::operation::Type;
@@ -145,7 +144,7 @@ impl OperationHandler<'_> {
         framework_id: Option<&FrameworkId>,
         mut operation: offer::Operation,
     ) -> CommandKind {
-        if framework_id.is_none() || !self.registry.has(EXACT_OPERATIONS) {
+        if framework_id.is_none() {
             for resource in validate::operation_resources(&mut operation) {
                 resource.allocation_info = None;
             }

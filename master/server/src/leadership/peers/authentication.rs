@@ -85,11 +85,11 @@ pub(crate) fn report(context: &Context, authenticatee: &Upid, answer: Answer) ->
 
 fn record_failure(context: &Context, authenticatee: &Upid) {
     tracing::warn!(%authenticatee, "authentication failed: unknown principal or wrong secret");
-    context.config.audit_log.record(|| audit::Entry {
+    context.config.audit_log.record(|| authorization::audit::Entry {
         peer: authenticatee.address.to_string(),
         call: "AUTHENTICATE".to_owned(),
         allowed: false,
-        ..audit::Entry::default()
+        ..authorization::audit::Entry::default()
     });
 }
 

@@ -7,7 +7,7 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use audit::Entry;
+use authorization::audit::Entry;
 use authorization::{Action, Launched, Rights, launch_users};
 use credentials::sessions::Standing;
 use libprocess::Upid;

@@ -6,7 +6,7 @@ use std::net::SocketAddrV4;
 use libprocess::Upid;
 use master_core::effect::{SendKill, SendTasks};
 use master_core::ids::{AgentId, FrameworkId};
-use planted::{Bug, is_planted};
+use planted::Bug;
 use proto::internal::{
     DatedShutdownFrameworkMessage, DrainSlaveMessage, KillTaskMessage, MasterSlaveConnection, PingSlaveMessage,
     ShutdownFrameworkMessage, UpdateFrameworkMessage,
@@ -32,7 +32,7 @@ impl<'a> Messenger<'a> {
     pub(crate) fn connected_at(&self, agent_id: &AgentId) -> Option<&'a Upid> {
         let agent = self.agents.get(agent_id)?;
         let stands = agent.is_connected() && agent.is_behind(self.context.links.link(agent.pid().address));
-        (stands || is_planted(Bug::KillOvertakesLaunch)).then_some(agent.pid())
+        (stands || Bug::KillOvertakesLaunch.is_injected()).then_some(agent.pid())
     }
 
     /// Whether the agent may be one of Apache Mesos.

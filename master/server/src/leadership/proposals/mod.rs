@@ -170,7 +170,7 @@ impl Proposer<'_> {
         };
         let now = Timestamp(self.context.seams.clock.now_micros());
         let proposed_at = self.proposals.next_time(now, self.registry.cluster().clock);
-        crate::security::secrets::encrypt(self.context, self.registry, &mut kind);
+        crate::security::secrets::encrypt(self.context, &mut kind);
         #[cfg(test)]
         self.proposals.proposed.push((id.number, kind.clone()));
         let entry = state_machine::encode(id, &Command::new(proposed_at, kind));

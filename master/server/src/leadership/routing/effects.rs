@@ -4,7 +4,7 @@ use libprocess::HttpResponse;
 use master_core::machine::{Applied, Outcome};
 use master_core::outcome::StatusChange;
 use master_core::{Effect, Registry};
-use planted::{Bug, is_planted};
+use planted::Bug;
 use proto::internal::{ShutdownMessage, StatusUpdateAcknowledgementMessage};
 use replicated_log::ProposeError;
 use tokio::time::Instant;
@@ -24,7 +24,7 @@ impl Leadership {
         self.applied_index = batch.upto.index;
         for command in batch.commands {
             let mut id = command.id;
-            id.number += u64::from(is_planted(Bug::ReplyToWrongCaller));
+            id.number += u64::from(Bug::ReplyToWrongCaller.is_injected());
             let pending = self.proposals.take(id);
             for overtaken in self.proposals.overtaken_by(id) {
                 let reason = "it was never appended to the log".to_owned();
@@ -206,8 +206,8 @@ impl Leadership {
                     return;
                 }
                 let is_dropped =
-                    is_planted(Bug::TaskUpdateDropped) && self.frameworks.subscriber(&framework_id).is_none();
-                if is_dropped || is_planted(Bug::AcknowledgeForFramework) {
+                    Bug::TaskUpdateDropped.is_injected() && self.frameworks.subscriber(&framework_id).is_none();
+                if is_dropped || Bug::AcknowledgeForFramework.is_injected() {
                     planted_bugs::acknowledge(&self.messenger(), &update);
                 }
                 self.events().forward_status(&framework_id, *update);

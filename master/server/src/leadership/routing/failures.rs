@@ -1,7 +1,7 @@
 //! Proposals and reads that failed: their callers are told, and their subjects undo what they had booked.
 
 use libprocess::HttpResponse;
-use planted::{Bug, is_planted};
+use planted::Bug;
 use replicated_log::ProposeError;
 
 use crate::actor::reply::Reply;
@@ -42,7 +42,7 @@ impl Leadership {
         let asks_leader = is_moving || matches!(error, ProposeError::NotLeader { .. });
         let is_call = matches!(pending, Pending::Call(_) | Pending::Answered(..));
         let response = || match error {
-            ProposeError::Unknown if is_planted(Bug::UnknownAsDone) && is_call => HttpResponse::new(202),
+            ProposeError::Unknown if Bug::UnknownAsDone.is_injected() && is_call => HttpResponse::new(202),
             ProposeError::Unknown | ProposeError::Fatal { .. } => unknown_outcome(),
             ProposeError::TooLarge { .. } => too_large(error),
             _ => unavailable(&error.to_string()),

@@ -2,4 +2,5 @@
 
 mod metrics;
 pub(crate) mod soft_state;
+pub(crate) mod sums;
 pub(crate) mod web;

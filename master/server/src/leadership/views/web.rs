@@ -9,8 +9,8 @@ use master_core::ids::{AgentId, FrameworkId, OfferId};
 use tokio::time::Instant;
 
 use super::soft_state::OfferSoftState;
-use crate::http::shared::sums::Sums;
 use crate::leadership::handlers::View;
+use crate::leadership::views::sums::Sums;
 
 /// The connection of a framework.
 #[derive(Clone, Debug, Default)]

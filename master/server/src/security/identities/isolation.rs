@@ -7,13 +7,14 @@ use authorization::{Action, Launched, Rights, VOLUMES, covers_privilege, privile
 use master_core::Registry;
 use master_core::registry::Framework;
 use master_core::version::TENANTS;
-use pages::text::{printable, shell_word};
+use pages::text::shell_word;
 use proto::v1::executor_info;
 use seams::Peek;
 use tokio::time::Instant;
+use user_text::printable;
 
 use crate::actor::Context;
-use crate::health::Topic;
+use crate::health::FindingKind;
 
 const SHOWN_MAX: usize = 10;
 const NAME_CHARS_MAX: usize = 100;
@@ -53,7 +54,7 @@ pub(crate) fn advice(registry: &Registry, principal: &str, lacking: BTreeSet<Str
     }
 }
 
-type Warnings = Vec<(Topic, String)>;
+type Warnings = Vec<(FindingKind, String)>;
 
 /// The leader's last warnings, and until when they are reused.
 #[derive(Default)]
@@ -71,9 +72,9 @@ impl Survey {
             return warnings.clone();
         }
         let registry = &context.published.load_full().registry;
-        let grants = missing_grants(context, registry).map(|it| (Topic::FrameworkIdentity, it));
+        let grants = missing_grants(context, registry).map(|it| (FindingKind::FrameworkIdentity, it));
         let shared = shared_agents(context, registry).chain(unowned_trees(registry));
-        let warnings = Vec::from_iter(grants.chain(shared.map(|it| (Topic::Isolation, it))));
+        let warnings = Vec::from_iter(grants.chain(shared.map(|it| (FindingKind::Isolation, it))));
         *last = Some((Instant::now() + began.elapsed() * REUSE_FACTOR, warnings.clone()));
         warnings
     }

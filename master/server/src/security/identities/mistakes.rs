@@ -2,8 +2,8 @@
 
 use authorization::{Action, Rights, process_user};
 use master_core::Registry;
-use pages::text::printable;
 use seams::Peek;
+use user_text::printable;
 
 use crate::actor::Context;
 

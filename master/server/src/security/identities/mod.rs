@@ -267,7 +267,10 @@ pub(crate) fn check_agent(
 pub(crate) async fn commit(context: &Context, change: Change) -> Result<Directory, Failure> {
     let (identities, now) = (&context.authentication.identities, context.seams.clock.now_micros());
     if !identities.directory().plan(&change, now)?.is_empty() {
-        let entry = context.log_entry(UpdateEnrollment::new(change.clone(), Timestamp(now)));
+        let entry = context.log_entry(UpdateEnrollment {
+            change: change.clone(),
+            now: Timestamp(now),
+        });
         context
             .log
             .propose(entry)

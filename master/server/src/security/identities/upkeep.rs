@@ -5,9 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use enrollment::{Authority, Cause, Change, Role};
-use master_core::version::MACHINE_IDENTITIES;
-use recurring::RecurringBy;
 use seams::Peek;
+use seams::RecurringBy;
 use tokio::time::sleep;
 
 use super::{Failure, address_of, commit, known_agents, rotation, with_issuer};
@@ -111,13 +110,6 @@ pub(crate) async fn withdraw_stale_concessions(context: &Context) -> Result<(), 
 async fn prune(context: &Context) -> Result<(), Failure> {
     let (published, now) = (context.published.load_full(), context.seams.clock.now_micros());
     let (registry, directory) = (&published.registry, published.registry.enrollment());
-    if !registry.has(MACHINE_IDENTITIES) {
-        // The earlier rule may drop a revocation that still bars a token.
-        if directory.plan(&Change::Prune, now)? == directory.plan(&Change::Forget, now)? {
-            commit(context, Change::Prune).await?;
-        }
-        return Ok(());
-    }
     let status = context.log.status().peek().clone();
     let agents = BTreeSet::from_iter(known_agents(registry).filter_map(|it| address_of(it)));
     let vanished = directory.vanished(now, |it| match it.role {

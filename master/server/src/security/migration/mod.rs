@@ -13,7 +13,7 @@ use std::time::Duration;
 use arc_swap::{ArcSwap, ArcSwapOption};
 use authorization::{Acls, Action, Rights};
 use enrollment::Role;
-use recurring::RecurringBy;
+use seams::RecurringBy;
 use tokio::time::sleep;
 
 use crate::actor::Context;

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use arc_swap::ArcSwapOption;
 use libprocess::Message;
-use recurring::RecurringBy;
+use seams::RecurringBy;
 use seams::{Leniency, Seams, Weakness};
 use tokio::time::Instant;
 

@@ -56,7 +56,7 @@ impl SecretsKeys {
     ///
     /// Errors: what is wrong with the file, without any of its text.
     pub fn read(path: &Path) -> Result<Self, String> {
-        let text = user_file::read(path, user_file::Kind::SecretsKey);
+        let text = user_text::read(path, user_text::Kind::SecretsKey);
         Self::parse(&text.map_err(|error| format!("cannot read it: {error}"))?)
     }
 

@@ -8,10 +8,9 @@ mod keys;
 #[cfg(test)]
 mod tests;
 
+use master_core::Encoded;
 use master_core::ids::FrameworkId;
 use master_core::machine::CommandKind;
-use master_core::version::ENCRYPTED_SECRETS;
-use master_core::{Encoded, Registry};
 use prost::Message;
 use replicated_log::Survey;
 use seams::{Peek, Seams};
@@ -23,10 +22,10 @@ use self::keys::{Key, NONCE_BYTES};
 use crate::actor::Context;
 
 /// Encrypts the secrets in a command, if whoever leads next can decrypt them.
-pub(crate) fn encrypt(context: &Context, registry: &Registry, command: &mut CommandKind) {
+pub(crate) fn encrypt(context: &Context, command: &mut CommandKind) {
     let keys = &context.config.secrets_keys;
     let has_tasks = matches!(command, CommandKind::LaunchTasks(_) | CommandKind::ReregisterAgent(_));
-    if keys.is_empty() || !has_tasks || !registry.has(ENCRYPTED_SECRETS) {
+    if keys.is_empty() || !has_tasks {
         return;
     }
     let key = common_key(keys, &context.log.survey().peek());

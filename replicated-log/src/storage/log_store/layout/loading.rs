@@ -5,14 +5,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 
 use bytes::Bytes;
+use openraft::entry::RaftEntry;
 use serde::de::DeserializeOwned;
 
 use super::super::codec::{decode_record, decode_value, encode_value, parse_part};
-use super::super::keys::{Format, LogKey};
+use super::super::keys::{CURRENT_FORMAT, FORMATS, LogKey};
 use super::super::large::{LargeValues, Place};
 use super::super::{NodeRecord, Recovered, keys};
 use super::{Layout, Record, Trees, VALUE_BYTES_MAX, is_large, record_error};
-use crate::types::type_config::{Entry, LogId};
+use crate::types::type_config::{Entry, LogId, Membership};
 
 /// Why the store cannot be used.
 #[derive(Debug)]
@@ -28,6 +29,8 @@ pub(crate) enum OpenError {
         found: u8,
         expected: u8,
     },
+    /// It has an earlier format, and the caller has not allowed an upgrade. With the last membership in its log.
+    Outdated(Option<Box<Membership>>),
     /// It is not what was written.
     Damaged(String),
     Io(io::Error),
@@ -45,6 +48,7 @@ impl From<OpenError> for io::Error {
             OpenError::Io(error) => error,
             OpenError::Damaged(reason) => invalid(reason),
             OpenError::Format { found, .. } => invalid(format!("it has the unknown format {found}")),
+            OpenError::Outdated(_) => invalid("it has an earlier format".into()),
             OpenError::Foreign { what, found, .. } => invalid(format!("it belongs to {what} '{found}'")),
         }
     }
@@ -60,7 +64,7 @@ impl OpenError {
                 matches!(error.kind(), io::ErrorKind::InvalidData | io::ErrorKind::UnexpectedEof)
                     || matches!(error.raw_os_error(), Some(EIO | EBADMSG | EUCLEAN))
             }
-            OpenError::Foreign { .. } | OpenError::Format { .. } => false,
+            OpenError::Foreign { .. } | OpenError::Format { .. } | OpenError::Outdated(_) => false,
         }
     }
 }
@@ -71,7 +75,7 @@ pub(in super::super) fn check_identity<T: Trees>(trees: &mut T, node: &NodeRecor
         return check_node(&stored, node);
     }
     let node = encode_value(node).map_err(record_error)?;
-    let format = vec![Format::LargeInParts as u8];
+    let format = vec![CURRENT_FORMAT];
     Ok(trees.set_meta(vec![(keys::FORMAT, format), (keys::NODE, node)])?)
 }
 
@@ -89,7 +93,7 @@ pub(in super::super) fn stored_identity(trees: &impl Trees) -> Result<Option<Nod
     }
 }
 
-fn stored_format(trees: &impl Trees) -> Result<Option<Format>, OpenError> {
+fn stored_format(trees: &impl Trees) -> Result<Option<u8>, OpenError> {
     let Some(version) = trees.meta_value(keys::FORMAT)? else {
         return Ok(None);
     };
@@ -97,10 +101,18 @@ fn stored_format(trees: &impl Trees) -> Result<Option<Format>, OpenError> {
         let reason = format!("the format version has {} bytes", version.len());
         return Err(OpenError::Damaged(reason));
     };
-    let expected = Format::NEWEST as u8;
-    Format::parse(found)
-        .map(Some)
-        .ok_or(OpenError::Format { found, expected })
+    match FORMATS.contains(&found) {
+        true => Ok(Some(found)),
+        false => Err(OpenError::Format {
+            found,
+            expected: CURRENT_FORMAT,
+        }),
+    }
+}
+
+/// Whether [`load`] will raise the format, after which the release that wrote it may no longer read it.
+pub(in super::super) fn is_outdated(trees: &impl Trees) -> Result<bool, OpenError> {
+    Ok(stored_format(trees)?.is_some_and(|it| it < CURRENT_FORMAT))
 }
 
 /// Compares what is stored with what is configured.
@@ -133,7 +145,6 @@ pub(in super::super) fn last_write(trees: &impl Trees) -> Result<(u64, Option<Lo
 pub(in super::super) fn read_meta(trees: &impl Trees) -> Result<Recovered, OpenError> {
     Ok(Recovered {
         cluster: get(trees, keys::CLUSTER)?,
-        format: stored_format(trees)?.unwrap_or_default(),
         vote: get(trees, keys::VOTE)?,
         committed: get::<Option<_>>(trees, keys::COMMITTED)?.flatten(),
         purged: get::<Option<_>>(trees, keys::PURGED)?.flatten(),
@@ -141,10 +152,13 @@ pub(in super::super) fn read_meta(trees: &impl Trees) -> Result<Recovered, OpenE
     })
 }
 
-/// Reads and checks everything, and discards what is left of records that a crash kept from being written or removed.
-pub(in super::super) fn load<T: Trees>(trees: T, mut large: LargeValues) -> Result<(Layout<T>, Recovered), OpenError> {
+/// Reads and checks everything, raises the format, and discards what is left of records that a crash kept from being written or removed.
+pub(in super::super) fn load<T: Trees>(
+    mut trees: T,
+    mut large: LargeValues,
+) -> Result<(Layout<T>, Recovered), OpenError> {
     let mut recovered = read_meta(&trees)?;
-    let (format, purged_upto) = (recovered.format, recovered.purged.map(|purged| purged.index));
+    let purged_upto = recovered.purged.map(|purged| purged.index);
     let Log {
         records,
         entries,
@@ -154,8 +168,10 @@ pub(in super::super) fn load<T: Trees>(trees: T, mut large: LargeValues) -> Resu
     } = read_log(&trees, &mut large, purged_upto)?;
     recovered.entries = entries;
     check_continuity(&recovered)?;
-    let mut layout = Layout {
-        format,
+    if is_outdated(&trees)? {
+        trees.set_meta(vec![(keys::FORMAT, vec![CURRENT_FORMAT])])?;
+    }
+    let layout = Layout {
         vote: recovered.vote,
         writes: last_write(&trees)?.0,
         large,
@@ -164,15 +180,29 @@ pub(in super::super) fn load<T: Trees>(trees: T, mut large: LargeValues) -> Resu
         purged_upto,
         overflow,
         moving: None,
-        leftovers: BTreeSet::new(),
+        leftovers: BTreeSet::from_iter(unfinished),
         removals_due: 0,
-        has_larger_values: has_larger_values && format == Format::LargeInParts,
+        has_larger_values,
     };
-    layout.discard(unfinished.into_iter())?;
     if layout.is_replaced() {
         recovered.entries.clear();
     }
     Ok((layout, recovered))
+}
+
+/// The last membership in the log. Changes nothing.
+pub(in super::super) fn membership(
+    trees: &impl Trees,
+    mut large: LargeValues,
+    backlog: &[Entry],
+) -> Result<Option<Membership>, OpenError> {
+    let log = read_log(trees, &mut large, read_meta(trees)?.purged.map(|purged| purged.index))?;
+    Ok(log
+        .entries
+        .iter()
+        .chain(backlog)
+        .rev()
+        .find_map(RaftEntry::get_membership))
 }
 
 fn get<T: DeserializeOwned>(trees: &impl Trees, key: &str) -> Result<Option<T>, OpenError> {
@@ -212,7 +242,7 @@ fn read_log(trees: &impl Trees, large: &mut LargeValues, purged_upto: Option<u64
             return Err(OpenError::Damaged(format!("a log key has {} bytes", key.len())));
         };
         let (parts, body) = parse_part(value).map_err(|error| damaged(error.to_string()))?;
-        log.has_larger_values |= body.len() > VALUE_BYTES_MAX;
+        log.has_larger_values |= !is_aside && body.len() > VALUE_BYTES_MAX;
         if part != 0 {
             match &mut expected {
                 (index, left) if *index == first_index && *left > 0 => *left -= 1,

@@ -1,13 +1,13 @@
-//! The layout's work that no write waits for, in steps of about one sync of sled (`drain`). There is none before [`Format::Packed`].
+//! The layout's work that no write waits for, in steps of about one sync of sled (`drain`).
 //!
 //! *Overflow* is a record of ordinary entries that was set aside because a write could not wait for sled. Releases up to 0.6.0
 //! wrote all records so. It is moved part by part, the first one last: until that replaces the record's place, the others
-//! belong to no record, and every release ignores them.
+//! belong to no record, and a start ignores them.
 
 use std::io;
 
 use super::super::codec::{parse_part, split_record};
-use super::super::keys::{self, Format};
+use super::super::keys;
 use super::{Entry, Layout, Packing, Trees, VALUE_BYTES_MAX};
 
 /// Changes of the trees in one step, at most.
@@ -29,7 +29,7 @@ impl<T: Trees> Layout<T> {
 
     /// Whether there are purged records, or parts of none.
     pub(in super::super) fn has_garbage(&self) -> bool {
-        self.format >= Format::Packed && (!self.leftovers.is_empty() || self.first_if_purged().is_some())
+        !self.leftovers.is_empty() || self.first_if_purged().is_some()
     }
 
     /// Whether the removal of garbage has fallen behind the appends.
@@ -60,7 +60,7 @@ impl<T: Trees> Layout<T> {
     }
 
     pub(in super::super) fn has_overflow(&self) -> bool {
-        self.format >= Format::Packed && self.next_overflow().is_some()
+        self.next_overflow().is_some()
     }
 
     pub(in super::super) fn move_overflow(&mut self) -> io::Result<()> {

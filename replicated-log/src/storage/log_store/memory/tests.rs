@@ -278,6 +278,7 @@ async fn every_flipped_bit_is_refused_with_a_sentence() {
         let log = match opened {
             Err(OpenError::Damaged(reason)) => Err(reason),
             Err(OpenError::Foreign { what, found, .. }) => Err(format!("{what} {found}")),
+            Err(OpenError::Outdated(_)) => Err("outdated".to_owned()),
             Err(OpenError::Format { found, .. }) => Err(format!("format {found}")),
             Err(OpenError::Io(error)) => panic!("{flipped}: {error}"),
             Ok(_) => Ok(()),

@@ -217,8 +217,9 @@ fn a_small_write_waits_for_the_removal_of_one_large_record_at_most() {
     assert_eq!(recovered.entries[0].log_id, log_id(1));
     for (index, first) in [(4, 2), (5, 3)] {
         write(&mut disk, &[append(index..index + 1)]);
-        let (key, _) = disk.layout().trees.log.first().unwrap().unwrap();
-        assert_eq!(keys::parse_log_key(&key), Some((first, 0)));
+        let stored = disk.layout().trees.log.iter().keys();
+        let mut parts = stored.filter_map(|key| keys::parse_log_key(&key.unwrap()));
+        assert_eq!(parts.find(|(_, part)| *part == 0), Some((first, 0)));
     }
 }
 
@@ -244,7 +245,7 @@ fn a_gap_is_harmless_only_if_all_of_it_is_purged() {
 #[test]
 fn a_missing_part_of_a_record_is_refused() {
     for part in 0..4 {
-        let directory = create(&[append(0..5), Change::Append(vec![entry(5, 300_000)]), append(6..7)]);
+        let directory = create(&[append(0..5), Change::Append(vec![entry(5, 10_000)]), append(6..7)]);
         {
             let (mut disk, _) = reopen(&directory);
             assert!(

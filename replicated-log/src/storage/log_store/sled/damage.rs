@@ -4,7 +4,7 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use super::super::{Change, ClusterId, ClusterRecord, Disk, Format, NodeRecord, Recovered};
+use super::super::{Change, ClusterId, ClusterRecord, Disk, NodeRecord, Recovered};
 use super::open;
 use crate::storage::log_store::layout::OpenError;
 use crate::types::type_config::{self, CommandGroup, Entry};
@@ -33,8 +33,6 @@ fn entry(index: u64) -> Entry {
 fn write_directory(directory: &Path) -> Recovered {
     for run in 0..3 {
         let (mut disk, _) = open(directory, &node()).unwrap();
-        let format = [Format::LargeInParts, Format::LargeAside, Format::Packed][run as usize];
-        disk.write(&[Change::RaiseFormat(format)]).unwrap();
         for index in run * 20..(run + 1) * 20 {
             let vote = type_config::vote(3 + run, 1, false);
             let cluster = ClusterRecord::founded(ClusterId([7; 16]));

@@ -2,7 +2,7 @@
 //! lost with the power.
 //!
 //! Such a directory is written anew beside the old one, once, and takes its place when all of it is durable. Whatever ends a start
-//! meanwhile leaves the old one as it was. Its format is the same, so that 8f52d2f reads it, too.
+//! meanwhile leaves the old one as it was.
 //!
 //! ```text
 //! log  log.new        the new one is being written
@@ -84,7 +84,6 @@ mod tests {
     use super::super::super::codec::{encode_record, split_record};
     use super::super::super::{Change, ClusterId, ClusterRecord, Disk, keys};
     use super::super::open;
-    use super::super::open::open_as_it_is;
     use super::*;
     use crate::types::type_config::{CommandGroup, Entry, log_id, vote};
 
@@ -112,7 +111,7 @@ mod tests {
     fn former() -> (TempDir, PathBuf) {
         let root = tempfile::tempdir().unwrap();
         let log = root.path().join("log");
-        let (mut disk, _) = open_as_it_is(&log, &node()).unwrap();
+        let (mut disk, _) = open(&log, &node()).unwrap();
         let beside = [
             Change::Cluster(ClusterRecord::founded(ClusterId([7; 16]))),
             Change::Vote(vote(4, 1, false)),

@@ -20,20 +20,29 @@ const LOCK_POLL: Duration = Duration::from_millis(50);
 const CACHE_BYTES: u64 = 16 << 20;
 
 /// Opens or creates the store in `directory` for `node`. Blocks; call it off the runtime.
-pub(crate) fn open(directory: &Path, node: &NodeRecord) -> Result<(SledDisk, Recovered), OpenError> {
+pub(crate) fn open_or_upgrade(
+    directory: &Path,
+    node: &NodeRecord,
+    may_upgrade: bool,
+) -> Result<(SledDisk, Recovered), OpenError> {
     former::finish_rewriting(directory)?;
-    let (mut disk, recovered) = open_as_it_is(directory, node)?;
+    let (mut disk, recovered) = open_as_it_is(directory, node, may_upgrade)?;
     if !disk.layout().has_larger_values {
         return Ok((disk, recovered));
     }
     drop(disk);
     former::rewrite(directory, node, &recovered)?;
-    open_as_it_is(directory, node)
+    open_as_it_is(directory, node, true)
 }
 
-pub(super) fn open_as_it_is(directory: &Path, node: &NodeRecord) -> Result<(SledDisk, Recovered), OpenError> {
+#[cfg(test)]
+pub(crate) fn open(directory: &Path, node: &NodeRecord) -> Result<(SledDisk, Recovered), OpenError> {
+    open_or_upgrade(directory, node, true)
+}
+
+fn open_as_it_is(directory: &Path, node: &NodeRecord, may_upgrade: bool) -> Result<(SledDisk, Recovered), OpenError> {
     let directory = directory.into();
-    preserving_tail(&directory, || SledDisk::open(&directory, node))
+    preserving_tail(&directory, || SledDisk::open_or_upgrade(&directory, node, may_upgrade))
 }
 
 /// Reads the store in `directory`, whosever it is; `None` if nothing was ever written. sled writes there all the same: this is for copies.

@@ -59,8 +59,10 @@ impl Machine {
             let (copying, surviving, real) = (Arc::clone(&copying), surviving.clone(), real.clone());
             Arc::new(move || {
                 let _copying = copying.lock().unwrap();
-                for name in ["db", "journal"] {
-                    fs::copy(real.join(name), surviving.join(name)).unwrap();
+                let names = fs::read_dir(&real).unwrap().map(|file| file.unwrap().file_name());
+                let is_synced = |name: &str| ["db", "journal"].contains(&name) || name.starts_with("large.");
+                for name in names.filter(|name| is_synced(name.to_str().unwrap())) {
+                    fs::copy(real.join(&name), surviving.join(name)).unwrap();
                 }
             })
         });
@@ -150,8 +152,8 @@ async fn truncation_and_purge_survive_in_order() {
     machine.append(65..70).await;
     let recovered = machine.after_power_cut(&cuts.path().join("cut")).unwrap();
     assert_eq!(recovered.purged, Some(entry(25).log_id));
-    // Whole records are purged, here of eleven entries: the one that holds 25 stays.
-    assert_eq!(indexes(&recovered), (22..70).collect::<Vec<_>>());
+    // Only whole records are purged, and the first one reaches beyond 25.
+    assert_eq!(indexes(&recovered), (0..70).collect::<Vec<_>>());
 }
 
 /// Shows that the tests above would notice a missing sync: `flush` alone leaves an acknowledged entry in caches.

@@ -11,9 +11,9 @@ use cluster_tests::cluster::Cluster;
 use cluster_tests::http;
 use cluster_tests::node::Node;
 use cluster_tests::testbed::{Conditions, Host, Testbed};
+use local_cluster::ports::free_port;
 use serde_json::Value;
 use tempfile::TempDir;
-use test_ports::free_port;
 use tokio::runtime::Runtime;
 
 use crate::matrix::Steady;

@@ -11,8 +11,8 @@ use chaos::hollow::Fleet;
 use cluster_tests::cluster::{Cluster, binary};
 use cluster_tests::kube::stage::manifest;
 use cluster_tests::node::Node;
+use local_cluster::ports::free_port;
 use serde_json::json;
-use test_ports::free_port;
 use tokio::runtime::Runtime;
 
 use crate::executor;

@@ -180,9 +180,10 @@ async fn serve_hollow(plan: &Plan, lines: impl Iterator<Item = std::io::Result<S
         starting_updates: false,
         heeds_commands: true,
         hostname_prefix: format!("hollow-{}", std::process::id()),
+        identities,
         ..FleetConfig::new(masters.clone(), plan.agents.len(), resources(RESOURCES)?.to_proto())
     };
-    let fleet = Arc::new(Fleet::start_with_identities(config, masters.seams(), identities).await?);
+    let fleet = Arc::new(Fleet::start(config, masters.seams()).await?);
     let mut mark = None;
     for line in lines {
         match serde_json::from_str(&line?)? {

@@ -61,7 +61,6 @@ impl Handler<'_> {
         if let Some(denial) = self.obstacle_to_return(agent) {
             return Err(denial.into());
         }
-        self.require_version("a new address")?;
         let machine = &directory.placement(agent).machine;
         let applicant = Applicant {
             address,
@@ -130,7 +129,6 @@ impl Handler<'_> {
         if former == address && is_same_set(&moved.hosts, &master.hosts) {
             return Ok(());
         }
-        self.require_version("a change of a master's address or names")?;
         (arrival.from, arrival.machine) = (Some(former), directory.placement(master).machine);
         arrival.identities.push(moved);
         if former != address {
@@ -169,7 +167,7 @@ impl Handler<'_> {
                 .audit
                 .describe_change("REJOIN", || json!({"principal": agent.principal}));
         };
-        let Some(address) = agent.address.filter(|_| self.has_machine_identities()) else {
+        let Some(address) = agent.address else {
             audit();
             return commit(self.context, Change::Put(agent.clone())).await.map(drop);
         };

@@ -5,10 +5,10 @@ use std::net::{IpAddr, Ipv4Addr};
 use authorization::parse_grant;
 use enrollment::{Arrival, Change, Denial, FrameworkUpdate, Identity, Record, Role, Token, ZNODE};
 use master_core::allocator::framework_roles;
-use master_core::version::{FRAMEWORK_IDENTITIES, TENANTS};
-use pages::text::printable;
+use master_core::version::TENANTS;
 use seams::address::{driver_address, driver_name};
 use serde_json::json;
+use user_text::printable;
 
 use super::Handler;
 use crate::http::shared::proxy;
@@ -26,7 +26,6 @@ fn invalid(text: String) -> Failure {
 impl Handler<'_> {
     pub(super) async fn update_framework(&self, update: FrameworkUpdate) -> Result<(), Failure> {
         self.caller.audit.describe_change("UPDATE_IDENTITY", || json!(update));
-        self.require(FRAMEWORK_IDENTITIES, "changing a framework's identity")?;
         let (directory, principal) = (self.directory(), update.principal);
         let (roles, users) = directory.framework_or_token(&principal, self.now()).ok_or_else(|| {
             invalid(format!(
@@ -142,7 +141,7 @@ impl Handler<'_> {
         let IpAddr::V4(source) = self.request.peer.ip() else {
             return Vec::new();
         };
-        if !registry.has(FRAMEWORK_IDENTITIES) || proxy::is_forwarded(self.request) {
+        if proxy::is_forwarded(self.request) {
             return Vec::new();
         }
         let (address, mut identities) = (source.to_string(), registry.enrollment().identities());
@@ -167,7 +166,6 @@ impl Handler<'_> {
         if moved.hosts.is_empty() || moved.hosts == held.hosts {
             return Ok(());
         }
-        self.require(FRAMEWORK_IDENTITIES, "a change of a framework's addresses")?;
         self.caller.audit.describe_change(
             "MOVE_IDENTITY",
             || json!({"principals": [moved.principal], "hosts": moved.hosts}),

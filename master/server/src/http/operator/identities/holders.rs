@@ -32,9 +32,7 @@ impl Handler<'_> {
             }
             None => return Err(Denial::UnknownIdentity.into()),
         }
-        if self.has_machine_identities() {
-            commit(self.context, Change::Seen(claimed.id.clone())).await?;
-        }
+        commit(self.context, Change::Seen(claimed.id.clone())).await?;
         let directory = commit(self.context, Change::Confirm(claimed.id.clone(), claimed.generation)).await?;
         self.bundle(directory.live_identity(&claimed.id)?, requests).await
     }

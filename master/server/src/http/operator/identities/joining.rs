@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use enrollment::{Admission, Arrival, Change, Claim, Denial, Identity, Join, Replacement, Role, State, Token, Trust};
-use master_core::version::{ENROLLMENT, MIGRATIONS};
 use seams::Peek;
 use serde_json::json;
 
@@ -45,17 +44,6 @@ impl Handler<'_> {
             .secrets_keys
             .unseal(sealed)
             .map_err(|_| forbidden("the leader has another --secrets_key"))?;
-        let is_migration = |it: &Change| matches!(it, Change::BeginMigration(_) | Change::FinishMigration);
-        let (what, needed) = match changes.iter().any(is_migration) {
-            true => ("migrations", MIGRATIONS),
-            false => ("identities", ENROLLMENT),
-        };
-        if !self.context.published.load().registry.has(needed) {
-            return Err(forbidden(format!(
-                "{what} need cluster version {}: upgrade all masters, and release the version",
-                needed.since
-            )));
-        }
         if config.issuer.is_none()
             || !config.authenticate_agents
             || !config.authenticate_http_readwrite
@@ -127,14 +115,12 @@ impl Handler<'_> {
         drop(turn);
         let (token, mut requests) = (self.usable_token(&join.secret), Vec::<Request>::new());
         for (index, key_id) in key_ids.into_iter().enumerate() {
-            let mut claim = join.claims.get(index).cloned().unwrap_or_default();
+            let claim = join.claims.get(index).cloned();
+            let mut claim =
+                claim.ok_or_else(|| Denial::Invalid("each role needs a claim; upgrade this program".to_owned()))?;
             claim.role = join.requests[index].0.clone();
             let proven = self.holder_of(&claim)?;
-            // Release 0.6.0 renews only the certificates of an identity that is named after its key.
-            let id = claim
-                .seed_id()
-                .filter(|_| self.has_machine_identities())
-                .unwrap_or(key_id);
+            let id = claim.seed_id().unwrap_or(key_id);
             let held = proven.clone().or_else(|| self.directory().identity(&id).cloned());
             if let Some(held) = &held {
                 match self.state_of(held, token.as_deref().ok()) {
@@ -158,7 +144,7 @@ impl Handler<'_> {
         Ok(requests)
     }
 
-    /// A caller that has only the TLS key of an identity, as has release 0.6.0 when it repeats a join, gets that identity only
+    /// A caller that has only the TLS key of an identity, as after an interrupted join of release 0.6.0, gets that identity only
     /// if its token alone would yield an equal one.
     async fn check_unproven(&self, join: &Join, claim: &Claim, held: &Identity, token: &Token) -> Result<(), Failure> {
         let mut equal = held.clone();
@@ -192,9 +178,7 @@ impl Handler<'_> {
         match self.presence(held, Asker::Stranger).await? {
             Presence::Absent => Ok(()),
             Presence::Undecided => Err(Denial::AddressInUse(held.principal.clone()).into()),
-            Presence::Present => Err(forbidden(
-                "this agent has joined; repeating that needs release 0.7.0 or later",
-            )),
+            Presence::Present => Err(forbidden("the agent with this key is running")),
         }
     }
 
@@ -206,10 +190,7 @@ impl Handler<'_> {
                 let token = token.filter(|it| it.role.is_service());
                 self.move_agent(held, address, request.claim.port, token).await
             }
-            // Release 0.6.0 leaves out the hosts of an earlier join.
-            (Role::Master, Some(address)) if !join.claims.is_empty() => {
-                self.move_master(held, address, Some(&join.hosts)).await
-            }
+            (Role::Master, Some(address)) => self.move_master(held, address, Some(&join.hosts)).await,
             _ if held.address.is_none() && token.is_some_and(|it| it.principal != held.principal) => {
                 Err(forbidden(format!(
                     "the directory holds the identity of {}, and the token is for another; choose another --dir",
@@ -235,16 +216,7 @@ impl Handler<'_> {
         let used = status.members().map(|(id, _)| id).chain(status.removed.iter().copied());
         arrival.node_id_min = used.max().unwrap_or(0).saturating_add(1);
         let digest = token.digest.clone();
-        let change = match self.has_machine_identities() {
-            true => Change::Enroll(digest, arrival),
-            false => Change::Join {
-                digest,
-                identities: arrival.identities,
-                replaces: arrival.replaces.into_iter().map(|it| it.id).collect(),
-                node_id_min: arrival.node_id_min,
-            },
-        };
-        commit(self.context, change).await?;
+        commit(self.context, Change::Enroll(digest, arrival)).await?;
         tracing::info!(token = token.id(), role = token.role.name(), peer = %self.request.peer, "issued an identity");
         Ok(())
     }
@@ -308,7 +280,6 @@ impl Handler<'_> {
             return Err(Denial::Revoked.into());
         }
         if former.address != Some(applicant.address) {
-            self.require_version("a new address")?;
             self.check_departure(&former).await?;
         } else if former.is_live() && self.presence(&former, Asker::Owner).await? != Presence::Absent {
             return Err(Denial::AddressInUse(former.principal.clone()).into());

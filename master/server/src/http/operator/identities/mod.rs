@@ -15,7 +15,7 @@ use std::sync::Arc;
 
 use enrollment::{Bundle, Call, Claim, Denial, Directory, Identity, Pems, Role, SECOND, Token, Trust};
 use libprocess::{HttpRequest, HttpResponse};
-use master_core::version::{Feature, MACHINE_IDENTITIES};
+use master_core::version::Feature;
 use seams::Peek;
 use serde_json::{Value, json};
 
@@ -119,11 +119,7 @@ impl Handler<'_> {
         self.context.seams.clock.now_micros()
     }
 
-    /// Errors: an earlier release may still lead, and would not understand `what`.
-    fn require_version(&self, what: &str) -> Result<(), Failure> {
-        self.require(MACHINE_IDENTITIES, what)
-    }
-
+    /// Errors: the previous release may still lead, and would not understand `what`.
     fn require(&self, feature: Feature, what: &str) -> Result<(), Failure> {
         match self.context.published.load().registry.has(feature) {
             true => Ok(()),
@@ -132,10 +128,6 @@ impl Handler<'_> {
                 feature.since
             ))),
         }
-    }
-
-    fn has_machine_identities(&self) -> bool {
-        self.context.published.load().registry.has(MACHINE_IDENTITIES)
     }
 
     /// Live or not.

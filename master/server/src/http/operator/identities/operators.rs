@@ -3,8 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use enrollment::compat::hide_viewers;
-use enrollment::{Call, Cause, Change, Denial, Directory, Identity, Role};
+use enrollment::{Call, Cause, Change, Denial, Directory, Identity};
 use seams::Peek;
 use serde_json::{Value, json};
 
@@ -24,21 +23,18 @@ impl Handler<'_> {
             ));
         }
         match call {
-            Call::Identities => Ok(hide_viewers(list_identities(&directory))),
+            Call::Identities => Ok(list_identities(&directory)),
             Call::Update(update) => {
                 // Tells the command that this release knows grants.
                 let confirmation = json!((!(update.grant.is_empty() && update.withdraw.is_empty())).then_some(true));
                 self.update_framework(update).await.map(|()| confirmation)
             }
-            Call::Tokens => Ok(hide_viewers(json!(Vec::from_iter(directory.tokens())))),
+            Call::Tokens => Ok(json!(Vec::from_iter(directory.tokens()))),
             Call::CreateToken(token) => {
                 audit.describe_change(
                     "CREATE_TOKEN",
                     || json!({"token": token.id(), "role": token.role, "principal": token.principal}),
                 );
-                if token.role == Role::Viewer {
-                    self.require_version("a viewer")?;
-                }
                 // A new holder of a name inherits nothing from a former one.
                 upkeep::withdraw_stale_concessions(context).await?;
                 commit(context, Change::AddToken(token)).await?;

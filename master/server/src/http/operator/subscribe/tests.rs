@@ -24,7 +24,7 @@ const PATIENCE: Duration = Duration::from_secs(30);
 
 /// A single master that leads.
 async fn master(config: MasterConfig) -> Master {
-    let raft_port = test_ports::free_port();
+    let raft_port = local_cluster::ports::free_port();
     let config = MasterConfig {
         port: 0,
         raft_port,

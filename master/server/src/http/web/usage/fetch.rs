@@ -87,7 +87,7 @@ pub(super) fn decode(body: Bytes, access: Access) -> Result<Vec<Container>, Stri
     let invalid = |error: String| {
         format!(
             "The agent's response is invalid: {}.",
-            pages::text::printable(&error, 200)
+            user_text::printable(&error, 200)
         )
     };
     if access.is_read_only {

@@ -13,8 +13,8 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use super::fetch::Container;
 use super::is_measurable;
-use crate::http::shared::visible::Visible;
 use crate::http::web::tasks;
+use crate::security::visible::Visible;
 
 const BYTES_PER_MEGABYTE: f64 = 1024.0 * 1024.0;
 

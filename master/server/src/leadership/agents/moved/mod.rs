@@ -107,7 +107,7 @@ impl RegistrationHandler<'_> {
     }
 
     fn refuse_claim(&mut self, agent_id: &AgentId, from: &Upid, report: &Report, reason: &str) {
-        // Apache's agents, and ours up to 0.5.0, kill their tasks when they are refused.
+        // Apache's agents kill their tasks when they are refused.
         if !report.unchanged.is_empty() || report.message.tasks.iter().any(|task| !task.state().is_terminal()) {
             return self.defer_claim(agent_id, from, reason);
         }

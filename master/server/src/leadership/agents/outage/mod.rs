@@ -77,7 +77,7 @@ impl OutageHandler<'_> {
         let agents = self.registry.agent_count();
         let is_silent = self.outage.is_fleet_silent()
             && !self.agents.has_heard()
-            && !planted::PartialBug::OutageIgnored.is_injected();
+            && !planted::Bug::PartialOutageIgnored.is_injected();
         let is_cut_off = is_silent && (agents >= AGENTS_MIN || self.misses_a_framework_with_tasks());
         if is_cut_off && !self.outage.is_ongoing() {
             if !self.outage.suspends_removals() {

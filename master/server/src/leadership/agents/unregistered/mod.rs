@@ -7,10 +7,10 @@ use std::time::Duration;
 
 use libprocess::{Message, Upid};
 use master_core::ids::AgentId;
-use pages::text::printable;
 use prost::Message as _;
 use proto::internal::PingSlaveMessage;
 use tokio::time::Instant;
+use user_text::printable;
 
 use self::state::{Cause, Entry};
 use crate::leadership::handlers::UnregisteredHandler;

@@ -1,5 +1,6 @@
 //! The event stream of one subscribed framework.
 
+pub(crate) mod ending;
 mod held_back;
 
 use std::sync::Arc;
@@ -11,7 +12,6 @@ use tokio::sync::{Notify, mpsc};
 use uuid::Uuid;
 
 use self::held_back::HeldBack;
-use crate::http::shared::stream_end;
 
 /// Events a slow framework may lag behind before its stream is closed; it resubscribes and reconciles. Updates of tasks do not
 /// count: of those only `MasterConfig::updates_ahead` are sent ahead.
@@ -44,7 +44,7 @@ impl MediaType {
     }
 }
 
-/// The master's end of an event stream. Dropping it interrupts the stream ([`stream_end`]), so that the scheduler
+/// The master's end of an event stream. Dropping it interrupts the stream ([`ending`]), so that the scheduler
 /// resubscribes; [`EventStream::finish`] ends it for good.
 ///
 /// Updates are as many as a framework has tasks: all of them at once when it reconciles, or when its agents hear that it is
@@ -113,7 +113,7 @@ impl EventStream {
         updates_ahead: usize,
     ) -> (EventStream, mpsc::Receiver<StreamItem>) {
         let (events, body) = mpsc::channel(EVENTS_QUEUED);
-        let abort = stream_end::is_aborted(media_type.as_str()).then(|| events.clone());
+        let abort = ending::is_aborted(media_type.as_str()).then(|| events.clone());
         (
             EventStream {
                 id,

@@ -5,7 +5,7 @@
 
 use master_core::ids::AgentId;
 use master_core::registry::{Task, uuid_bytes};
-use planted::{Bug, is_planted};
+use planted::Bug;
 use proto::internal::StatusUpdate;
 use proto::v1::{TaskState, TaskStatus};
 
@@ -21,7 +21,7 @@ fn is_superseded(task: &Task, update: &StatusUpdate) -> bool {
         return false;
     }
     match latest {
-        _ if latest.is_terminal() => !is_planted(Bug::TerminalRevives),
+        _ if latest.is_terminal() => !Bug::TerminalRevives.is_injected(),
         // An executor may return to an earlier state, so only a copy of a recorded status counts. Those have no uuid.
         TaskState::TaskRunning | TaskState::TaskKilling if state != latest => {
             let timestamp = update.status.timestamp;

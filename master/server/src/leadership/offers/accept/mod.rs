@@ -15,7 +15,7 @@ use master_core::ids::{AgentId, FrameworkId, OfferId};
 use master_core::registry::AcceptStep;
 use master_core::resources::Resources;
 use master_core::validate;
-use planted::{Bug, is_planted};
+use planted::Bug;
 use proto::v1::offer::{Operation, operation};
 use proto::v1::scheduler::call;
 use proto::v1::task_status::Reason;
@@ -82,7 +82,7 @@ impl AcceptHandler<'_> {
             })
         };
         let checked = validate::offers(framework_id, &offer_ids, lookup);
-        if is_planted(Bug::OldOfferHonoured) && checked.is_err() {
+        if Bug::OldOfferHonoured.is_injected() && checked.is_err() {
             return planted_bugs::accept_unchecked(self, framework_id, peer, accept.operations, reply);
         }
         if let Err(problem) = checked {

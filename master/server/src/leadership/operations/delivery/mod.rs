@@ -8,7 +8,7 @@ use master_core::decide::Reregistration;
 use master_core::effect::SendTasks;
 use master_core::ids::{AgentId, FrameworkId};
 use master_core::registry::{Operation, Task};
-use planted::Defect;
+use planted::Bug;
 use tokio::time::Instant;
 
 use self::state::Delivery;
@@ -29,8 +29,7 @@ impl OperationHandler<'_> {
             if missing.binary_search_by_key(&operation.number, |it| it.number).is_err() {
                 self.deliveries.set(operation, Delivery::Sent { link });
             } else if let Some(until) = self.deliveries.missing(operation, link, now)
-                && (self.unconfirmed.was_asked_since(agent_id, until)
-                    || planted::is_injected(Defect::UnfencedOperation))
+                && (self.unconfirmed.was_asked_since(agent_id, until) || Bug::UnfencedOperation.is_injected())
             {
                 self.deliveries.set(operation, Delivery::Unsent);
             }

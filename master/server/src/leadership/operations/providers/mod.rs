@@ -13,7 +13,6 @@ use master_core::ids::{AgentId, FrameworkId};
 use master_core::machine::Outcome;
 use master_core::registry::{Agent, Operation, provider_of, uuid_bytes};
 use master_core::resources::Resources;
-use master_core::version::RESOURCE_PROVIDERS;
 use proto::internal::update_slave_message::ResourceProviders;
 use proto::internal::{ReconcileOperationsMessage, UpdateOperationStatusMessage, reconcile_operations_message};
 use proto::v1::agent_info::capability::Type as Capability;
@@ -24,7 +23,7 @@ use tokio::time::Instant;
 use super::uuid;
 use crate::leadership::agents::unconfirmed::{CONFIRMATION_TIMEOUT, Request};
 use crate::leadership::handlers::{AgentHandler, OperationHandler};
-use crate::leadership::proposals::{Pending, not_yet};
+use crate::leadership::proposals::Pending;
 
 /// A report on its way through the log.
 #[derive(Debug)]
@@ -41,7 +40,7 @@ fn has_provider_resources(agent: &Agent) -> bool {
 impl AgentHandler<'_> {
     /// The part of an agent's total that the allocator gets.
     pub(crate) fn offerable(&self, agent: &Agent) -> Resources {
-        if !self.registry.has(RESOURCE_PROVIDERS) || !has_provider_resources(agent) {
+        if !has_provider_resources(agent) {
             return agent.total.clone();
         }
         if !self.provider_reports.is_current(&agent.id) {
@@ -90,7 +89,10 @@ impl OperationHandler<'_> {
             generation: self.provider_reports.generation(agent_id),
             operations: operations.filter_map(|it| uuid_bytes(Some(&it.uuid.value))).collect(),
         };
-        let command = UpdateProviders::new(agent_id.clone(), Encoded::new(report));
+        let command = UpdateProviders {
+            agent_id: agent_id.clone(),
+            providers: Encoded::new(report),
+        };
         self.proposer().propose(command, Pending::Providers(Box::new(pending)));
     }
 
@@ -179,9 +181,6 @@ impl OperationHandler<'_> {
         let Some(provider) = provider_of(operation) else {
             return Ok(());
         };
-        if !self.registry.has(RESOURCE_PROVIDERS) {
-            return Err(not_yet(RESOURCE_PROVIDERS));
-        }
         if self.registry.provider(agent_id, provider).is_none() || self.messenger().connected_at(agent_id).is_none() {
             return Err(format!("Resource provider {provider} is not connected"));
         }

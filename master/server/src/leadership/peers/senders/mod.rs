@@ -85,11 +85,11 @@ impl Gate<'_> {
         if self.rejections.is_due_at_once(&message.peer.ip()) {
             tracing::warn!(name = message.name, from, peer = %message.peer, "rejected a message: {reason}");
         }
-        self.context.config.audit_log.record(|| audit::Entry {
+        self.context.config.audit_log.record(|| authorization::audit::Entry {
             peer: message.peer.to_string(),
             call: "MESSAGE".to_owned(),
             object: json!({"name": message.name, "from": from}),
-            ..audit::Entry::default()
+            ..authorization::audit::Entry::default()
         });
     }
 
@@ -123,11 +123,11 @@ impl AgentCheck<'_> {
             if self.rejections.is_due_at_once(&(*from.address.ip()).into()) {
                 tracing::warn!(%from, %agent_id, "rejected a message about an agent not registered at that address");
             }
-            self.context.config.audit_log.record(|| audit::Entry {
+            self.context.config.audit_log.record(|| authorization::audit::Entry {
                 peer: from.address.to_string(),
                 call: "MESSAGE".to_owned(),
                 object: json!({"from": from.to_string(), "agent_id": agent_id.to_string()}),
-                ..audit::Entry::default()
+                ..authorization::audit::Entry::default()
             });
         }
         is_own

@@ -21,7 +21,7 @@ const SEPARATOR: char = '#';
 pub(crate) enum Origin {
     /// Our agents choose one for each master.
     Token(Token),
-    /// All that programs of Apache Mesos and earlier releases have.
+    /// All that programs of Apache Mesos have.
     Address(IpAddr),
 }
 

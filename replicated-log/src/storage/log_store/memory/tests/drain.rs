@@ -9,7 +9,7 @@ use super::*;
 use crate::storage::directory::{Directory, LOG};
 use crate::storage::log_store::large::Place;
 use crate::storage::log_store::layout::Trees;
-use crate::storage::log_store::{Change, Disk, Format, LogDisk, salvage};
+use crate::storage::log_store::{Change, Disk, LogDisk, salvage};
 
 enum Action {
     Write(Change),
@@ -82,10 +82,7 @@ impl Log {
 }
 
 fn packed(disk: &MemoryStore) -> LogDisk<ModelTrees> {
-    let (mut log, _) = disk.mount().open_log(&node()).unwrap();
-    log.write(&[Change::RaiseFormat(Format::TwoHalves)]).unwrap();
-    log.make_durable().unwrap();
-    log
+    disk.mount().open_log(&node()).unwrap().0
 }
 
 fn drain(log: &mut LogDisk<ModelTrees>, steps: usize) -> io::Result<()> {

@@ -4,10 +4,10 @@ use super::super::{SledDisk, read};
 use super::*;
 use crate::storage::log_store::journal::JOURNAL_FILE;
 use crate::storage::log_store::layout::Trees;
-use crate::storage::log_store::{Change, Disk, Format, OpenError, keys};
+use crate::storage::log_store::{Change, Disk, OpenError, keys};
 
 /// Several fillings of the journal, and a part of one.
-const COUNT: u64 = 450;
+const COUNT: u64 = 1300;
 
 fn written(directory: &Path) -> SledDisk {
     let (mut disk, _) = open(directory, &node()).unwrap();
@@ -88,7 +88,6 @@ async fn appends_and_votes_continue_while_a_scrub_holds_sled() {
     let log = data.path().join("log");
     let (disk, recovered) = open(&log, &node()).unwrap();
     let mut store = LogStore::on_thread(recovered, disk).unwrap();
-    store.raise_format(Format::TwoHalves).await.unwrap();
     let checkpoint = store.checkpoint(&data.path().into()).await.unwrap();
     let held = fs::read(log.join("db")).unwrap();
     // More than one half of the journal.

@@ -1,11 +1,11 @@
 //! Entries that lie in files beside sled.
 
-use super::super::{SledDisk, read};
+use super::super::{SledDisk, open_or_upgrade, read};
 use super::sizes::sized;
 use super::*;
 use crate::storage::log_store::large::Place;
 use crate::storage::log_store::layout::COMMAND_BYTES_MAX;
-use crate::storage::log_store::{Change, Disk, Format, keys};
+use crate::storage::log_store::{Change, Disk, OpenError, keys};
 
 /// Too large for the journal.
 const BYTES: usize = 300_000;
@@ -31,28 +31,28 @@ fn stored_format(disk: &mut SledDisk) -> u8 {
 }
 
 #[test]
-fn there_are_none_before_the_format_is_raised_and_a_log_may_have_both_kinds() {
+fn an_earlier_format_stays_until_its_upgrade_is_allowed() {
     let directory = tempfile::tempdir().unwrap();
     let (mut disk, _) = open(directory.path(), &node()).unwrap();
     append_large(&mut disk, 0..2);
-    assert_eq!((stored_format(&mut disk), room_taken(&directory)), (2, 0));
-    write(&mut disk, Change::RaiseFormat(Format::LargeAside));
-    append_large(&mut disk, 2..4);
+    disk.layout().trees.meta.insert(keys::FORMAT, &[4]).unwrap();
     drop(disk);
-
-    let (mut disk, _) = open(directory.path(), &node()).unwrap();
-    append_large(&mut disk, 4..5);
-    assert_eq!((stored_format(&mut disk), room_taken(&directory)), (4, 3));
+    for _ in 0..2 {
+        let refused = open_or_upgrade(directory.path(), &node(), false);
+        assert!(matches!(refused, Err(OpenError::Outdated(None))));
+    }
+    let (mut disk, _) = open_or_upgrade(directory.path(), &node(), true).unwrap();
+    append_large(&mut disk, 2..3);
+    assert_eq!((stored_format(&mut disk), room_taken(&directory)), (8, 3));
     drop(disk);
     let (_, found) = read(directory.path()).unwrap().unwrap();
-    assert!(found.entries == Vec::from_iter((0..5).map(|index| sized(index, BYTES))));
+    assert!(found.entries == Vec::from_iter((0..3).map(|index| sized(index, BYTES))));
 }
 
 #[test]
 fn the_room_of_purged_and_truncated_entries_is_given_back() {
     let directory = tempfile::tempdir().unwrap();
     let (mut disk, _) = open(directory.path(), &node()).unwrap();
-    write(&mut disk, Change::RaiseFormat(Format::LargeAside));
     append_large(&mut disk, 0..40);
     assert_eq!(room_taken(&directory), 40);
     write(&mut disk, Change::TruncateFrom(20));
@@ -79,8 +79,6 @@ fn places(disk: &mut SledDisk) -> usize {
 fn only_entries_with_a_large_command_stay_in_files() {
     let directory = tempfile::tempdir().unwrap();
     let (mut disk, _) = open(directory.path(), &node()).unwrap();
-    write(&mut disk, Change::RaiseFormat(Format::Packed));
-    write(&mut disk, Change::RaiseFormat(Format::LargeAside));
     let mut written = Vec::from_iter((0..300).map(|index| sized(index, 2000)));
     let commands = vec![Bytes::from(vec![7; COMMAND_BYTES_MAX]); 3];
     written.push(Entry {
@@ -91,16 +89,13 @@ fn only_entries_with_a_large_command_stay_in_files() {
     for entries in written.chunks(3) {
         write(&mut disk, Change::Append(entries.to_vec()));
     }
-    let journal = fs::read(directory.path().join("journal")).unwrap();
-    let second_half = &journal[journal.len() / 2..];
-    assert!(second_half.iter().all(|byte| *byte == 0), "0.6.0 would miss it");
     assert!(places(&mut disk) > 3, "without a drain, the journal overflows");
     write(&mut disk, Change::Vote(vote(5, 1, false)));
     assert_eq!(disk.journal.writes(), 1, "a vote goes to the journal");
     drop(disk);
 
     let (mut disk, found) = open(directory.path(), &node()).unwrap();
-    assert_eq!((stored_format(&mut disk), places(&mut disk)), (7, 1));
+    assert_eq!((stored_format(&mut disk), places(&mut disk)), (8, 1));
     assert!(found.entries == written && found.vote == Some(vote(5, 1, false)));
     write(&mut disk, Change::Purge(log_id(1, 301)));
     while disk.drain.step().unwrap() {}

@@ -9,7 +9,7 @@ use volatile_fs::Served;
 use super::super::SledDisk;
 use super::on_a_volatile_file_system::{replica_directory, served};
 use super::*;
-use crate::storage::log_store::{Change, Disk, Format, OpenError};
+use crate::storage::log_store::{Change, Disk, OpenError};
 
 const SIZES: [usize; 7] = [100, 1 << 10, 10 << 10, 30 << 10, 100 << 10, 300 << 10, 1 << 20];
 /// Bytes of a burst, unless a single entry has more.
@@ -62,21 +62,13 @@ struct Mix {
     /// One of so many writes brings a vote or a purge.
     calm: u32,
     writes: usize,
-    /// The write that raises the format, if any.
-    raising: Option<(u64, Format)>,
 }
 
 const ALL_SIZES: Mix = Mix {
     sizes: &SIZES,
     burst: 100,
     calm: 4,
-    writes: 12,
-    raising: None,
-};
-const ALL_SIZES_ASIDE: Mix = Mix {
     writes: 16,
-    raising: Some((2, Format::LargeAside)),
-    ..ALL_SIZES
 };
 /// Fills the journal several times.
 const SMALL: Mix = Mix {
@@ -84,19 +76,16 @@ const SMALL: Mix = Mix {
     burst: 2,
     calm: 16,
     writes: 60,
-    raising: None,
 };
-/// The same with entries that go from the journal into files.
+/// The same with entries that overflow into files.
 const MEDIUM: Mix = Mix {
     sizes: &[100, 2000, 5000, 30_000, 60_000],
-    raising: Some((10, Format::LargeAside)),
     ..SMALL
 };
-/// The same with records of many entries, with votes in the journal, and with the drain.
+/// The same with more votes, and entries that the drain keeps up with.
 const PACKED: Mix = Mix {
     sizes: &[100, 5000, 15_000, 30_000],
     calm: 8,
-    raising: Some((10, Format::TwoHalves)),
     ..MEDIUM
 };
 
@@ -130,8 +119,6 @@ impl Log {
         };
         let next = self.next();
         self.writes += 1;
-        let raising = mix.raising.filter(|(write, _)| *write == self.writes);
-        changes.extend(raising.map(|(_, format)| Change::RaiseFormat(format)));
         let written = |index| {
             let commands = vec![Bytes::from(vec![index as u8; bytes])];
             Entry {
@@ -216,9 +203,7 @@ fn live_through(seed: u64, mix: &Mix, volatile: &mut Served, disk: &mut SledDisk
 #[test]
 #[ignore = "needs root and FUSE"]
 fn whatever_part_of_a_write_of_any_size_arrives_nothing_acknowledged_is_lost() {
-    for (seed, mix) in
-        (0..3).flat_map(|seed| [ALL_SIZES, SMALL, ALL_SIZES_ASIDE, MEDIUM, PACKED].map(|mix| (seed, mix)))
-    {
+    for (seed, mix) in (0..3).flat_map(|seed| [ALL_SIZES, SMALL, MEDIUM, PACKED].map(|mix| (seed, mix))) {
         let mount = tempfile::tempdir().unwrap();
         let mut volatile = served(mount.path()).unwrap();
         println!("seed {seed}");
@@ -232,14 +217,10 @@ fn whatever_part_of_a_write_of_any_size_arrives_nothing_acknowledged_is_lost() {
 #[test]
 #[ignore = "needs root and FUSE"]
 fn a_disk_that_fails_or_fills_up_within_a_large_write_keeps_what_was_acknowledged() {
-    let faults = ["full", "fail", "fail-syncs"].into_iter();
-    for (fault, is_raised) in faults.flat_map(|fault| [(fault, false), (fault, true)]) {
+    for fault in ["full", "fail", "fail-syncs"] {
         let mount = tempfile::tempdir().unwrap();
         let mut volatile = served(mount.path()).unwrap();
         let (mut disk, _) = open(&replica_directory(mount.path()), &node()).unwrap();
-        if is_raised {
-            disk.write(&[Change::RaiseFormat(Format::NEWEST)]).unwrap();
-        }
         let acknowledged: Vec<Entry> = (0..5).map(|index| sized(index, 100_000)).collect();
         disk.write(&[Change::Append(acknowledged.clone())]).unwrap();
         disk.make_durable().unwrap();

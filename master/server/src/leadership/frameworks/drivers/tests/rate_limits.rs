@@ -32,7 +32,7 @@ async fn driver_of(master: &Master, principal: &str) -> (Peer, FrameworkId) {
 
 /// Received and processed.
 async fn traffic(master: &Master, principal: &str) -> Vec<f64> {
-    let samples = crate::http::monitoring::metrics::collect(master.context()).await;
+    let samples = master.samples().await;
     let value = |what| {
         let name = format!("frameworks/{principal}/messages_{what}");
         samples.iter().find(|it| it.name == name).map(|it| it.value)
