@@ -360,6 +360,19 @@ impl RaftNetworkV2<TypeConfig> for Client {
                 .into(),
             });
         }
+        // Each attempt reads ahead in the file, and a dead member is tried every few milliseconds.
+        let probe = async {
+            let replied = self
+                .sender
+                .transport
+                .identify_member(self.target, &self.address, OPEN_TIMEOUT);
+            replied.await.map_err(Status::unavailable)
+        };
+        tokio::select! {
+            biased;
+            replied = self.bounded(RPCTypes::InstallSnapshot, OPEN_TIMEOUT, probe) => drop(replied?),
+            closed = &mut cancel => return Err(closed.into()),
+        }
         let log_index = snapshot.meta.last_log_id.map(|last| last.index);
         tracing::info!(
             node_id = self.sender.transport.node_id(),
