@@ -21,6 +21,9 @@ use crate::error::StartError;
 
 /// Connections at once; each peer has up to five. More are closed at once.
 const CONNECTIONS_MAX: usize = 1024;
+/// A read cancels its call to the slower voter. After a pause, that voter finds as many of those at once as its socket holds, and
+/// by default h2 would close the connection at 20.
+const CANCELLED_CALLS_MAX: usize = 1 << 16;
 /// Pause after a failed accept, which mostly means that the process has no file descriptor left.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 
@@ -49,6 +52,8 @@ pub(crate) async fn serve(routes: Routes, listener: Box<dyn Listener>, stop: Can
     let served = Server::builder()
         .http2_keepalive_interval(Some(BULK_KEEPALIVE.0))
         .http2_keepalive_timeout(Some(BULK_KEEPALIVE.1))
+        .http2_max_pending_accept_reset_streams(Some(CANCELLED_CALLS_MAX))
+        .http2_max_local_error_reset_streams(None)
         .initial_stream_window_size(STREAM_WINDOW_BYTES)
         .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
         .serve_with_incoming_shutdown(
