@@ -130,15 +130,18 @@ impl Scrubber {
             return Err(io::Error::from(io::ErrorKind::StorageFull).into());
         }
         read_from_device(&data.child(LOG)).await?;
-        let checkpoint = self.guard.store.checkpoint(data).await?;
-        let verify = move |data: &Directory| {
+        let mirror = |data: &Directory| {
             data.remove(SCRATCH)?;
             data.child(SCRATCH).ensure()?;
-            let verified = checkpoint.verify(&data.child(SCRATCH));
-            data.remove(SCRATCH)?;
-            verified
+            checkpoint::Mirror::new(data.child(LOG), data.child(SCRATCH))
         };
-        data.unblock(verify).await
+        let verified = async {
+            let checkpoint = self.guard.store.checkpoint(data.unblock(mirror).await?).await?;
+            data.unblock(|_| checkpoint.verify()).await
+        };
+        let verified = verified.await;
+        data.unblock(|data| data.remove(SCRATCH)).await?;
+        verified
     }
 
     async fn rewrite(&self, part: Part, reason: String) -> io::Result<()> {

@@ -110,9 +110,6 @@ pub(crate) trait Disk: Send + 'static {
         std::future::ready(Ok(()))
     }
 
-    /// After [`Disk::settle`], only writes in place change the files until the sender is dropped.
-    fn hold(&mut self, _released: tokio::sync::oneshot::Receiver<()>) {}
-
     /// Opens the files again, after they were replaced.
     fn reopen(&mut self) -> io::Result<()> {
         Err(io::ErrorKind::Unsupported.into())

@@ -10,8 +10,6 @@
 
 use std::io;
 
-use tokio::sync::oneshot;
-
 use super::damage::{damaged, reading};
 use super::drain::{Drain, Location};
 use super::journal::{Backlog, JOURNAL_FILE, Journal};
@@ -77,10 +75,6 @@ impl<T: Trees> Disk for LogDisk<T> {
     async fn settle(&mut self) -> io::Result<()> {
         self.drain.interrupt().await?;
         self.layout().trees.sync()
-    }
-
-    fn hold(&mut self, released: oneshot::Receiver<()>) {
-        self.drain.hold(released);
     }
 
     fn reopen(&mut self) -> io::Result<()> {
@@ -250,6 +244,15 @@ pub(super) fn load<T: Trees>(
     // A crash may have come while sled was catching up.
     let last = recovered.entries.last().map(|entry| entry.log_id.index);
     backlog.entries.retain(|entry| Some(entry.log_id.index) > last);
+    let end = last.max(recovered.purged.map(|purged| purged.index));
+    if let Some((end, next)) = end
+        .zip(backlog.entries.first())
+        .filter(|(end, next)| next.log_id.index > end + 1)
+    {
+        let next = next.log_id.index;
+        let what = format!("its entries end at index {end}, but those in file '{JOURNAL_FILE}' begin at {next}");
+        return Err(damaged(TREES_FILE, &what));
+    }
     recovered.entries.extend_from_slice(&backlog.entries);
     recovered.committed = backlog.committed.or(recovered.committed);
     recovered.vote = backlog.vote.or(recovered.vote);

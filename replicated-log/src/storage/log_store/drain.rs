@@ -16,7 +16,6 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use futures_util::future::BoxFuture;
-use tokio::sync::oneshot;
 
 use super::journal::Sealed;
 use super::layout::{Layout, TREES_FILE, Trees, record_length};
@@ -122,17 +121,6 @@ impl<T: Trees> Drain<T> {
             Ok((layout, had_space))
         };
         self.lent = Some(Box::pin(async move { directory.unblock(work).await }));
-    }
-
-    /// Keeps the trees as they are until the sender is dropped.
-    pub(super) fn hold(&mut self, released: oneshot::Receiver<()>) {
-        if let Some(layout) = self.layout.take() {
-            self.lent = Some(Box::pin(async move {
-                // Nothing is ever sent.
-                drop(released.await);
-                Ok((layout, Ok(true)))
-            }));
-        }
     }
 
     /// Gets the layout back after the current step.

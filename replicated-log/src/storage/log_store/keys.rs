@@ -20,6 +20,8 @@ pub(super) const CLUSTER: &str = "cluster";
 pub(super) const VOTE: &str = "vote";
 /// The last log id known to be committed.
 pub(super) const COMMITTED: &str = "committed";
+/// The last entries of earlier terms, as far as they are committed. They stay true if a release does not update them.
+pub(super) const TERM_ENDS: &str = "term_ends";
 /// The last log id purged.
 pub(super) const PURGED: &str = "purged";
 /// Number of writes so far, u64 (see `mark.rs`), and the id of the last entry, which the data of releases up to 0.4.0 lacks.

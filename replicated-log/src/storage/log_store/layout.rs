@@ -20,7 +20,7 @@ use planted::Bug;
 
 pub(crate) use self::loading::{OpenError, check_node};
 pub(super) use self::loading::{
-    check_identity, is_outdated, last_write, load, membership, read_meta, read_record, stored_identity,
+    check_identity, is_outdated, last_write, load, membership, read_meta, read_record, stored_identity, term_ends,
 };
 use self::upkeep::Move;
 use super::codec::{PART_HEADER_BYTES, RecordError, encode_record, encode_value, entry_bytes, split_record};
@@ -47,6 +47,9 @@ pub(super) const SLED_BYTES_MAX: usize = 48 << 10;
 
 /// Entries of one record at most, so that purge and truncation work on small pieces.
 const RECORD_ENTRIES_MAX: usize = 4096;
+
+/// Ends of terms that are stored, so that they fit into one value.
+const TERM_ENDS_MAX: usize = 256;
 
 /// Values of purged records removed with one write, or twice as many as it appends; a record goes as a whole. A purge covers tens of
 /// thousands, and removing them in one go would keep the next append waiting for long enough to make followers doubt the leader.
@@ -116,6 +119,10 @@ pub(super) struct Layout<T> {
     records: BTreeMap<u64, Record>,
     /// Index up to which (inclusive) entries are purged; their records are removed write by write.
     purged_upto: Option<u64>,
+    /// The last entry of each term that is not purged.
+    term_ends: BTreeMap<u64, LogId>,
+    /// The last of them in [`keys::TERM_ENDS`].
+    noted_term_end: Option<LogId>,
     /// First indexes of the records that are set aside although sled could store them.
     overflow: BTreeSet<u64>,
     moving: Option<Move>,
@@ -144,7 +151,7 @@ impl<T: Trees> Layout<T> {
                     self.vote = Some(*vote);
                     self.put(keys::VOTE, vote)?;
                 }
-                Change::Committed(committed) => self.put(keys::COMMITTED, committed)?,
+                Change::Committed(committed) => self.commit(*committed)?,
                 Change::TruncateFrom(from) => self.truncate(*from)?,
                 Change::Purge(upto) => self.purge(*upto)?,
                 Change::Cluster(cluster) => self.put(keys::CLUSTER, cluster)?,
@@ -154,6 +161,22 @@ impl<T: Trees> Layout<T> {
         self.remove_purged(VALUES_REMOVED_PER_WRITE.max(2 * values))?;
         self.writes += 1;
         self.put(keys::WRITES, &(self.writes, self.last()))
+    }
+
+    /// Also notes where earlier terms end. If damage may have hidden a truncation, only that tells their entries from stale ones.
+    fn commit(&mut self, committed: Option<LogId>) -> io::Result<()> {
+        self.put(keys::COMMITTED, &committed)?;
+        // Before a snapshot replaces it, the log can differ from what is committed.
+        let Some(committed) = committed.filter(|id| self.term_ends.get(&id.leader_id.term) >= Some(id)) else {
+            return Ok(());
+        };
+        let earlier = self.term_ends.range(..committed.leader_id.term).rev();
+        let ends = Vec::from_iter(earlier.take(TERM_ENDS_MAX).map(|(_, end)| *end));
+        if ends.first() > self.noted_term_end.as_ref() {
+            self.noted_term_end = ends.first().copied();
+            self.put(keys::TERM_ENDS, &ends)?;
+        }
+        Ok(())
     }
 
     /// The last entry of the last record.
@@ -253,6 +276,7 @@ impl<T: Trees> Layout<T> {
         let parts = u16::try_from(split.len()).expect("checked by split_record");
         values.extend((0..parts).map(|part| keys::log_key(first_index, part)).zip(split).rev());
         self.records.insert(first_index, Record { last, parts });
+        self.term_ends.extend(ends_of_terms(entries));
         Ok(entries.len())
     }
 
@@ -298,6 +322,9 @@ impl<T: Trees> Layout<T> {
                     .extend((1..parts).map(|part| keys::log_key(first_index, part)));
             }
         }
+        self.term_ends.retain(|_, end| end.index < from);
+        self.term_ends
+            .extend(self.last().map(|last| (last.leader_id.term, last)));
         Ok(())
     }
 
@@ -307,6 +334,7 @@ impl<T: Trees> Layout<T> {
     fn purge(&mut self, upto: LogId) -> io::Result<()> {
         self.put(keys::PURGED, &Some(upto))?;
         self.purged_upto = self.purged_upto.max(Some(upto.index));
+        self.term_ends.retain(|_, end| end.index > upto.index);
         self.remove_replaced()
     }
 
@@ -339,6 +367,13 @@ impl<T: Trees> Layout<T> {
         let (&first_index, &record) = self.records.first_key_value()?;
         (Some(record.last.index) <= self.purged_upto).then_some((first_index, record))
     }
+}
+
+fn ends_of_terms(entries: &[Entry]) -> impl Iterator<Item = (u64, LogId)> {
+    let terms = entries.chunk_by(|one, next| one.log_id.leader_id == next.log_id.leader_id);
+    terms
+        .filter_map(<[_]>::last)
+        .map(|end| (end.log_id.leader_id.term, end.log_id))
 }
 
 /// Whether one of its commands is too large for sled. A batch of small commands is not, whatever its size.

@@ -4,7 +4,7 @@ use std::io;
 
 use tokio::sync::oneshot;
 
-use super::checkpoint::Checkpoint;
+use super::checkpoint::{Checkpoint, Mirror};
 use super::disk::LogDisk;
 use super::memory::ModelTrees;
 use super::sled::SledTrees;
@@ -27,8 +27,6 @@ pub(crate) fn create(directory: &Directory, node: &NodeRecord, log: &Recovered) 
 /// What the writer does after a pause.
 pub(super) enum Resume {
     Continue,
-    /// Only the journal is written until the sender is dropped.
-    Hold(oneshot::Receiver<()>),
     /// The files were replaced.
     Reopen,
     Fail(io::Error),
@@ -95,10 +93,9 @@ impl LogStore {
         result.await.map_err(|_| closed())?
     }
 
-    pub(crate) async fn checkpoint(&self, data: &Directory) -> io::Result<Checkpoint> {
-        let log = data.child(LOG);
-        let (hold, released) = oneshot::channel();
-        self.between_writes(move || (Checkpoint::take(&log, hold), Resume::Hold(released)))
+    /// Reads the rest of the files, of which `mirror` has nearly all.
+    pub(crate) async fn checkpoint(&self, mirror: Mirror) -> io::Result<Checkpoint> {
+        self.between_writes(move || (Checkpoint::take(mirror), Resume::Continue))
             .await
     }
 

@@ -1,17 +1,21 @@
 //! Reads what is left of a damaged log.
 
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::Bytes;
+
 use super::codec::{PART_HEADER_BYTES, readable_entries};
 use super::damage::reading;
 use super::journal::{Backlog, JOURNAL_FILE};
 use super::large::LargeValues;
-use super::layout::{self, OpenError, TREES_FILE, Trees};
+use super::layout::{self, OpenError, TREES_FILE, Trees, VALUE_BYTES_MAX};
 use super::mark::{Mark, Noted};
 use super::memory::ModelTrees;
-use super::sled::{ScannedTrees, SledTrees};
+use super::sled::{Scan, SledTrees};
 use super::{NodeRecord, keys};
 use crate::storage::directory::Directory;
 use crate::storage::fragments::Fragments;
-use crate::types::type_config::LogId;
+use crate::types::type_config::{Entry, LogId};
 
 /// Whose log it is, if that is readable, and its readable parts. Blocks.
 pub(crate) fn salvage(directory: &Directory) -> Result<(Option<NodeRecord>, Fragments), OpenError> {
@@ -20,7 +24,7 @@ pub(crate) fn salvage(directory: &Directory) -> Result<(Option<NodeRecord>, Frag
     }
     let salvaged = reading(|| match directory.mount() {
         None => read_real(directory),
-        Some(_) => read(ModelTrees::open(directory, false)?, directory, false),
+        Some(_) => read(&ModelTrees::open(directory, false)?, None, directory),
     });
     match salvaged {
         Err(error) if error.is_damage() => Ok(Default::default()),
@@ -29,77 +33,106 @@ pub(crate) fn salvage(directory: &Directory) -> Result<(Option<NodeRecord>, Frag
 }
 
 fn read_real(directory: &Directory) -> Result<(Option<NodeRecord>, Fragments), OpenError> {
-    let scanned = ScannedTrees::open(directory, false)?;
-    let has_holes = scanned.has_holes;
-    if !scanned.has_damaged_values {
-        // A power loss can leave harmless holes in segments that sled had freed.
-        let by_sled = reading(|| read(SledTrees::open(directory, false)?, directory, false));
-        if by_sled.is_ok() || !has_holes {
-            return by_sled;
-        }
+    match Scan::of(directory)? {
+        // Only sled reads the values that release 0.1.0 has in files of their own.
+        Scan::Whole {
+            has_damaged_values: false,
+            ..
+        } => read(&SledTrees::open(directory, false)?, None, directory),
+        Scan::Whole { trees, .. } => read(&trees, None, directory),
+        Scan::WithHoles { latest, current } => read(&latest, Some(&current), directory),
     }
-    read(scanned, directory, has_holes)
 }
 
-fn read(
-    trees: impl Trees,
-    directory: &Directory,
-    has_holes: bool,
-) -> Result<(Option<NodeRecord>, Fragments), OpenError> {
-    let large = LargeValues::find(directory)?;
-    let mut log = Fragments::from(layout::read_meta(&trees)?);
-    let (writes, noted_last) = layout::last_write(&trees)?;
-    let mut is_last_whole = true;
-    let mut values = trees.log_values().collect::<Result<Vec<_>, _>>()?;
-    values.retain(|(key, _)| keys::parse_log_key(key).is_some());
-    let index = |key: &[u8]| keys::parse_log_key(key).map(|(first_index, _)| first_index);
-    for parts in values.chunk_by(|(one, _), (next, _)| index(one) == index(next)) {
-        let Some((first_index, 0)) = keys::parse_log_key(&parts[0].0) else {
-            continue;
-        };
-        let whole = layout::read_record(&trees, &large, first_index);
-        is_last_whole = whole.is_ok();
-        log.extend(whole.unwrap_or_else(|_| {
+/// The readable entries of a record.
+struct Remains {
+    is_whole: bool,
+    entries: Vec<Entry>,
+}
+
+fn read_records(trees: &impl Trees, large: &LargeValues) -> Result<Vec<Remains>, OpenError> {
+    let mut records = BTreeMap::<u64, Vec<(usize, Bytes)>>::new();
+    for item in trees.log_values() {
+        let (key, stored) = item?;
+        if let Some((first_index, part)) = keys::parse_log_key(&key) {
+            records.entry(first_index).or_default().push((part.into(), stored));
+        }
+    }
+    records.retain(|_, parts| parts[0].0 == 0);
+    let read = |(first_index, parts): (u64, Vec<(usize, Bytes)>)| {
+        let whole = layout::read_record(trees, large, first_index);
+        let is_whole = whole.is_ok();
+        let entries = whole.unwrap_or_else(|_| {
             let mut record = Vec::new();
-            for (_, stored) in parts {
+            for (part, stored) in &parts {
+                // Zeros take the place of missing parts, so that later entries keep their offsets.
+                record.resize(record.len().max(part * VALUE_BYTES_MAX), 0);
                 record.extend_from_slice(large.unchecked(stored).get(PART_HEADER_BYTES..).unwrap_or_default());
             }
             readable_entries(record.into(), first_index)
-        }));
-    }
+        });
+        Remains { is_whole, entries }
+    };
+    Ok(records.into_iter().map(read).collect())
+}
+
+/// `current` is that of [`Scan::WithHoles`].
+fn read(
+    trees: &impl Trees,
+    current: Option<&BTreeSet<Vec<u8>>>,
+    directory: &Directory,
+) -> Result<(Option<NodeRecord>, Fragments), OpenError> {
+    let mut log = Fragments::from(layout::read_meta(trees)?);
+    let (writes, mut noted_last) = layout::last_write(trees)?;
+    let records = read_records(trees, &LargeValues::find(directory)?)?;
     let journal = directory.read(JOURNAL_FILE)?.unwrap_or_default();
-    let (mut backlog, mut noted_last) = (Backlog::parse(&journal, writes)?, noted_last);
+    let mut backlog = Backlog::parse(&journal, writes)?;
     let noted = Mark::read(directory).ok();
-    let mut has_every_write = !has_holes && noted.is_some_and(|noted| noted.check(writes + backlog.writes).is_ok());
+    // A hole may have held a later vote, unless the vote and the write were stored after the last one.
+    let is_current = |key: &str| current.is_none_or(|current| current.contains(key.as_bytes()));
+    let is_vote_known = is_current(keys::VOTE) || backlog.vote.is_some();
+    let mut has_every_write = is_vote_known
+        && is_current(keys::WRITES)
+        && noted.is_some_and(|noted| noted.check(writes + backlog.writes).is_ok());
+    let mut may_be_stale = current.is_some();
     // The trees have lost changes, but the journal may still have the last write. A note that lags behind it
     // shows a power loss, before which sled may have got later ones.
     if !has_every_write
         && let Some((number, newest)) = Backlog::newest(&journal)
         && noted == Some(Noted::Write(number))
-        && let Some(last) = newest.last
+        && newest.last.is_some()
     {
-        keep_confirmed(&mut log, last);
-        // A hole may have held a truncation.
-        log.entries
-            .retain(|_, entry| !has_holes || entry.log_id.leader_id == last.leader_id);
-        (backlog, noted_last, has_every_write) = (newest, None, true);
+        (backlog, noted_last, has_every_write, may_be_stale) = (newest, None, true, true);
     }
     // Releases up to 0.4.0 do not note the last id.
+    let is_last_whole = current.is_none() && records.last().is_none_or(|last| last.is_whole);
     let knows_last = !backlog.has_gap && (noted_last.is_some() || is_last_whole || !backlog.entries.is_empty());
     log.is_exact = log.cluster.is_some() && has_every_write && (backlog.last.is_some() || knows_last);
-    log.extend(backlog.entries);
-    log.last = log.last.max(noted_last).max(backlog.last);
     log.vote = backlog.vote.or(log.vote);
-    log.committed = backlog.committed.or(log.committed);
-    Ok((layout::stored_identity(&trees)?, log))
+    log.committed = backlog.committed.max(log.committed);
+    let last = noted_last.max(backlog.last);
+    let mut entries = Vec::from_iter(records.iter().flat_map(|record| record.entries.iter().cloned()));
+    if may_be_stale {
+        let known = backlog.entries.iter().map(|entry| entry.log_id);
+        let known = known.chain(last.filter(|_| last >= log.committed)).chain(log.committed);
+        keep_confirmed(&mut entries, known.chain(layout::term_ends(trees)?), current.is_none());
+    }
+    log.extend(entries);
+    log.extend(backlog.entries);
+    log.last = log.last.max(last);
+    Ok((layout::stored_identity(trees)?, log))
 }
 
-/// Drops the entries of an earlier state of the log that a truncation may have removed since. The log still has a committed
-/// entry, or one of the term of its `last` entry, and therefore all before it.
-fn keep_confirmed(log: &mut Fragments, last: LogId) {
-    let is_confirmed = |id: &LogId| Some(*id) == log.committed || (id.leader_id == last.leader_id && *id <= last);
-    let confirmed = log.entries.values().map(|entry| entry.log_id).rfind(is_confirmed);
-    log.entries
-        .retain(|_, entry| Some(entry.log_id.index) <= confirmed.map(|id| id.index));
-    log.last = Some(last);
+/// Drops the entries that a truncation may have removed. The log has the `known` ids, and so the earlier entries of their terms.
+/// If the entries are of one state of the log, it also has all before those.
+fn keep_confirmed(entries: &mut Vec<Entry>, known: impl Iterator<Item = LogId>, is_one_state: bool) {
+    let known = BTreeSet::from_iter(known);
+    let is_confirmed = |entry: &Entry| {
+        let next = known.range(entry.log_id..).next();
+        next.is_some_and(|next| next.leader_id == entry.log_id.leader_id)
+    };
+    match is_one_state {
+        true => entries.truncate(entries.iter().rposition(is_confirmed).map_or(0, |last| last + 1)),
+        false => entries.retain(is_confirmed),
+    }
 }

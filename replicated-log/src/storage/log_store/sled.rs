@@ -15,6 +15,7 @@ mod open;
 #[cfg(test)]
 mod power_loss;
 mod scan;
+pub(super) mod segments;
 mod trees;
 
 use std::io;
@@ -24,7 +25,7 @@ pub(crate) use self::former::place_of;
 #[cfg(test)]
 pub(crate) use self::open::open;
 pub(crate) use self::open::{open_or_upgrade, read};
-pub(super) use self::scan::ScannedTrees;
+pub(super) use self::scan::Scan;
 pub(super) use self::trees::SledTrees;
 
 type SledDisk = super::LogDisk<SledTrees>;

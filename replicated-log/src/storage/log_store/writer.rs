@@ -316,10 +316,6 @@ impl<D: Disk> WriterLoop<D> {
     async fn pause(&mut self, work: impl FnOnce() -> Resume) {
         let resumed = match self.disk.settle().await.map_or_else(Resume::Fail, |()| work()) {
             Resume::Continue => Ok(()),
-            Resume::Hold(released) => {
-                self.disk.hold(released);
-                Ok(())
-            }
             Resume::Reopen => self.disk.reopen(),
             Resume::Fail(error) => Err(error),
         };

@@ -12,7 +12,7 @@ use super::super::codec::{decode_record, decode_value, encode_value, parse_part}
 use super::super::keys::{CURRENT_FORMAT, FORMATS, LogKey};
 use super::super::large::{LargeValues, Place};
 use super::super::{NodeRecord, Recovered, keys};
-use super::{Layout, Record, Trees, VALUE_BYTES_MAX, is_large, record_error};
+use super::{Layout, Record, Trees, VALUE_BYTES_MAX, ends_of_terms, is_large, record_error};
 use crate::types::type_config::{Entry, LogId, Membership};
 
 /// Why the store cannot be used.
@@ -141,6 +141,11 @@ pub(in super::super) fn last_write(trees: &impl Trees) -> Result<(u64, Option<Lo
     Ok(noted?.unwrap_or_default())
 }
 
+/// See [`keys::TERM_ENDS`].
+pub(in super::super) fn term_ends(trees: &impl Trees) -> Result<Vec<LogId>, OpenError> {
+    Ok(get(trees, keys::TERM_ENDS)?.unwrap_or_default())
+}
+
 /// Everything but the entries.
 pub(in super::super) fn read_meta(trees: &impl Trees) -> Result<Recovered, OpenError> {
     Ok(Recovered {
@@ -178,6 +183,10 @@ pub(in super::super) fn load<T: Trees>(
         trees,
         records,
         purged_upto,
+        term_ends: ends_of_terms(&recovered.entries)
+            .filter(|(_, end)| Some(end.index) > purged_upto)
+            .collect(),
+        noted_term_end: None,
         overflow,
         moving: None,
         leftovers: BTreeSet::from_iter(unfinished),

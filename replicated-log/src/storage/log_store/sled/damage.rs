@@ -1,6 +1,8 @@
 //! Every file of a real directory, damaged in every way that a disk or a person may damage it. A replica is refused with
 //! the name of the file, or has everything it had: never a panic that ends the process, never less than was promised.
 
+mod blocks;
+
 use std::fs;
 use std::path::{Path, PathBuf};
 

@@ -5,12 +5,14 @@ use std::io;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
+use super::super::checkpoint::file_names;
 use super::super::damage::reading;
 use super::super::disk::{load, open_trees};
 use super::super::layout::{self, OpenError, TREES_FILE};
 use super::super::{NodeRecord, Recovered};
-use super::scan::preserving_tail;
+use super::scan::preserving_segments;
 use super::{SledDisk, SledTrees, former, sled_error};
+use crate::storage::directory::Directory;
 
 /// For how long the lock may stay with a dying process before the start fails.
 const LOCK_PATIENCE: Duration = Duration::from_secs(10);
@@ -26,6 +28,7 @@ pub(crate) fn open_or_upgrade(
     may_upgrade: bool,
 ) -> Result<(SledDisk, Recovered), OpenError> {
     former::finish_rewriting(directory)?;
+    forget_cached_pages(&directory.into())?;
     let (mut disk, recovered) = open_as_it_is(directory, node, may_upgrade)?;
     if !disk.layout().has_larger_values {
         return Ok((disk, recovered));
@@ -35,6 +38,17 @@ pub(crate) fn open_or_upgrade(
     open_as_it_is(directory, node, true)
 }
 
+/// Linux keeps the pages of a failed write in its cache as if they were written, and no later sync writes them. Trusting them, a
+/// start would give up the journal's copy of entries that sled does not have on the device.
+fn forget_cached_pages(directory: &Directory) -> io::Result<()> {
+    for name in file_names(directory)? {
+        let file = directory.open(&name)?;
+        file.sync()?;
+        file.evict()?;
+    }
+    Ok(())
+}
+
 #[cfg(test)]
 pub(crate) fn open(directory: &Path, node: &NodeRecord) -> Result<(SledDisk, Recovered), OpenError> {
     open_or_upgrade(directory, node, true)
@@ -42,7 +56,7 @@ pub(crate) fn open(directory: &Path, node: &NodeRecord) -> Result<(SledDisk, Rec
 
 fn open_as_it_is(directory: &Path, node: &NodeRecord, may_upgrade: bool) -> Result<(SledDisk, Recovered), OpenError> {
     let directory = directory.into();
-    preserving_tail(&directory, || SledDisk::open_or_upgrade(&directory, node, may_upgrade))
+    preserving_segments(&directory, || SledDisk::open_or_upgrade(&directory, node, may_upgrade))
 }
 
 /// Reads the store in `directory`, whosever it is; `None` if nothing was ever written. sled writes there all the same: this is for copies.
@@ -56,7 +70,7 @@ pub(crate) fn read(directory: &Path) -> Result<Option<(NodeRecord, Recovered)>, 
         let (_, recovered) = load(trees, &directory, backlog)?;
         Ok(Some((node, recovered)))
     };
-    preserving_tail(&directory, || reading(read))
+    preserving_segments(&directory, || reading(read))
 }
 
 pub(super) fn open_when_unlocked(directory: &Path) -> Result<::sled::Db, OpenError> {

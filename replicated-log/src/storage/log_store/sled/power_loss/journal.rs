@@ -2,6 +2,7 @@
 
 use super::super::{SledDisk, read};
 use super::*;
+use crate::storage::log_store::checkpoint::Mirror;
 use crate::storage::log_store::journal::JOURNAL_FILE;
 use crate::storage::log_store::layout::Trees;
 use crate::storage::log_store::{Change, Disk, OpenError, keys};
@@ -82,33 +83,33 @@ fn their_loss_stops_the_start_and_a_closed_store_has_none() {
     assert_is_whole(&open(directory.path(), &node()).unwrap().1);
 }
 
+#[test]
+fn a_gap_before_them_stops_the_start() {
+    let directory = tempfile::tempdir().unwrap();
+    let mut disk = written(directory.path());
+    disk.empty_journal().unwrap();
+    disk.write(&[Change::Append(vec![entry(COUNT + 1)])]).unwrap();
+    disk.make_durable().unwrap();
+    let opened = open(left_of(&directory).path(), &node());
+    assert!(matches!(opened, Err(OpenError::Damaged(reason)) if reason.contains("begin at 1301")));
+}
+
 #[tokio::test(flavor = "multi_thread")]
-async fn appends_and_votes_continue_while_a_scrub_holds_sled() {
-    let (data, scratch) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+async fn a_scrub_copies_sled_while_it_is_written_and_its_segments_are_reused() {
+    let data = tempfile::tempdir().unwrap();
     let log = data.path().join("log");
     let (disk, recovered) = open(&log, &node()).unwrap();
     let mut store = LogStore::on_thread(recovered, disk).unwrap();
-    let checkpoint = store.checkpoint(&data.path().into()).await.unwrap();
-    let held = fs::read(log.join("db")).unwrap();
-    // More than one half of the journal.
-    let writes = async {
-        for first in (0..700).step_by(10) {
+    for entries in [0..10, 10..700, 700..3000] {
+        let scratch = tempfile::tempdir().unwrap();
+        let mirror = Mirror::new(log.as_path().into(), scratch.path().into()).unwrap();
+        for first in entries.step_by(10) {
             append(&mut store, first..first + 10).await;
         }
+        let checkpoint = store.checkpoint(mirror).await.unwrap();
         store.save_vote(&vote(2, 1, false)).await.unwrap();
-    };
-    tokio::time::timeout(std::time::Duration::from_secs(60), writes)
-        .await
-        .unwrap();
-    assert!(fs::read(log.join("db")).unwrap() == held);
-    checkpoint.verify(&scratch.path().into()).unwrap();
-
-    for first in (700..3000).step_by(10) {
-        append(&mut store, first..first + 10).await;
+        checkpoint.verify().unwrap();
     }
-    let checkpoint = store.checkpoint(&data.path().into()).await.unwrap();
-    let scratch = tempfile::tempdir().unwrap();
-    checkpoint.verify(&scratch.path().into()).unwrap();
     store.close().await;
     fs::remove_file(log.join(JOURNAL_FILE)).unwrap();
     assert!(!log.join("large.1").exists());
