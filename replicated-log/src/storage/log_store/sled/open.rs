@@ -43,7 +43,10 @@ pub(crate) fn open_or_upgrade(
 fn forget_cached_pages(directory: &Directory) -> io::Result<()> {
     for name in file_names(directory)? {
         let file = directory.open(&name)?;
-        file.sync()?;
+        // The first sync also reports a failure that the last process has not seen. The start syncs again before it relies on one.
+        if let Err(error) = file.sync() {
+            tracing::warn!(%error, name, "a write before this start has failed; reading what the device has");
+        }
         file.evict()?;
     }
     Ok(())
