@@ -29,6 +29,7 @@ impl Switch {
         let (functions, call) = SCRIPT.trim_end().rsplit_once('\n').context("the script is empty")?;
         let (script, owner) = (folder.join("machines.sh"), gettid().to_string());
         std::fs::write(&script, [functions, include_str!("bare.sh"), call].join("\n"))?;
+        std::fs::create_dir_all(folder.join("networks"))?;
         output(Command::new("sh").arg(&script).args(["images", &owner]))?;
         let arguments = ["--net", "sh", &script.display().to_string(), "switch", &owner, "0"].map(str::to_owned);
         let mut process = Node::new("switch", "unshare", arguments.to_vec(), folder.join("switch.log"));
