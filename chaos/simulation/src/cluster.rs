@@ -198,9 +198,11 @@ impl Machine {
 
 /// The flags that all masters share.
 fn shared_config(plan: &Plan) -> Result<MasterConfig> {
-    let mut config = MasterConfig::default();
-    config.cluster = "simulated".to_owned();
-    config.updates_ahead = plan.updates_ahead;
+    let mut config = MasterConfig {
+        cluster: "simulated".to_owned(),
+        updates_ahead: plan.updates_ahead,
+        ..MasterConfig::default()
+    };
     (config.snapshot_every, config.entries_kept) = (plan.snapshot_every, plan.entries_kept);
     config.replace_voter_after = REPLACE_VOTER_AFTER;
     config.supported_version -= u32::from(plan.topology.is_outdated);

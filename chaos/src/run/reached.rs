@@ -114,7 +114,7 @@ pub(super) fn missing(
     if duration >= LONG {
         let expected = EXPECTED
             .iter()
-            .filter(|expected| expected.after.iter().any(|kind| kinds.contains(&*kind)));
+            .filter(|expected| expected.after.iter().any(|kind| kinds.contains(kind)));
         let unreached = expected.filter(|expected| counted.get(expected.counter).copied().unwrap_or(0) == 0);
         missing.extend(unreached.map(|expected| format!("not reached: {}", expected.counter)));
     }

@@ -30,13 +30,15 @@ impl Cluster {
             .collect();
         let mut masters = Vec::new();
         for (node_id, raft_port) in (1..).zip(ports) {
-            let mut config = MasterConfig::default();
-            config.node_id = node_id;
-            config.port = 0;
-            config.ip = std::net::Ipv4Addr::LOCALHOST;
-            config.raft_port = raft_port;
-            config.initial_cluster = members.clone();
-            config.allocation_interval = Duration::from_millis(100);
+            let config = MasterConfig {
+                node_id,
+                port: 0,
+                ip: std::net::Ipv4Addr::LOCALHOST,
+                raft_port,
+                initial_cluster: members.clone(),
+                allocation_interval: Duration::from_millis(100),
+                ..MasterConfig::default()
+            };
             masters.push(Some(Master::open(config, Seams::real()).await.unwrap()));
         }
         let addresses: Vec<String> = masters

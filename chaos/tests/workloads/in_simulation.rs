@@ -31,18 +31,19 @@ fn name(node_id: u64) -> String {
 }
 
 fn config(node_id: u64, disk: MemoryStore) -> MasterConfig {
-    let mut config = MasterConfig::default();
-    config.node_id = node_id;
-    config.ip = Ipv4Addr::UNSPECIFIED;
-    config.port = HTTP_PORT;
-    config.advertise_ip = Some(address(&name(node_id)));
-    config.raft_port = RAFT_PORT;
-    config.work_dir = None;
-    config.memory_store = Some(disk);
-    config.initial_cluster = (1..=3)
-        .map(|id| (id, format!("{}:{RAFT_PORT}", address(&name(id)))))
-        .collect::<BTreeMap<_, _>>();
-    config
+    MasterConfig {
+        node_id,
+        ip: Ipv4Addr::UNSPECIFIED,
+        port: HTTP_PORT,
+        advertise_ip: Some(address(&name(node_id))),
+        raft_port: RAFT_PORT,
+        work_dir: None,
+        memory_store: Some(disk),
+        initial_cluster: (1..=3)
+            .map(|id| (id, format!("{}:{RAFT_PORT}", address(&name(id)))))
+            .collect::<BTreeMap<_, _>>(),
+        ..MasterConfig::default()
+    }
 }
 
 /// Runs all workloads on hosts of their own; the leader dies for a while. Returns the history and what was done.

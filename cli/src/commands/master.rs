@@ -363,14 +363,16 @@ impl Args {
     fn into_config(self) -> anyhow::Result<MasterConfig> {
         let address = self.advertise_ip.unwrap_or(self.ip);
         let looked_up = || self.host.hostname_lookup.then(|| look_up_hostname(address))?;
-        let mut config = MasterConfig::default();
-        config.secrets_keys = self
-            .fleet
-            .secrets_key
-            .as_deref()
-            .map(read_keys)
-            .transpose()?
-            .unwrap_or_default();
+        let mut config = MasterConfig {
+            secrets_keys: self
+                .fleet
+                .secrets_key
+                .as_deref()
+                .map(read_keys)
+                .transpose()?
+                .unwrap_or_default(),
+            ..MasterConfig::default()
+        };
         self.encryption.start_renewal(
             &config.secrets_keys,
             SocketAddrV4::new(address, self.advertise_port.unwrap_or(self.port)),

@@ -181,8 +181,10 @@ pub(super) async fn create_for(masters: &Operator, principal: &str, role: Role) 
 }
 
 fn with_defaults(role: Role) -> Token {
-    let mut token = Token::default();
-    token.lifetime = if role == Role::Master { 2 * HOUR } else { 24 * HOUR };
+    let mut token = Token {
+        lifetime: if role == Role::Master { 2 * HOUR } else { 24 * HOUR },
+        ..Token::default()
+    };
     (token.uses_left, token.role) = ((!role.is_service()).then_some(1), role);
     token
 }

@@ -128,7 +128,7 @@ impl Client {
         let path = format!("{DIRECTORY}/{name}");
         let (zxid, body) = self
             .ask(Request::GetData {
-                path: (&path).to_string(),
+                path: path.to_string(),
                 watch: false,
             })
             .await?;

@@ -5,13 +5,12 @@ use anyhow::{Context, Result, bail, ensure};
 use cluster_tests::http;
 use cluster_tests::kube::Api;
 use cluster_tests::kube::fleet::{eventually, eventually_says, items, text};
-use cluster_tests::kube::managed::{Fleet, OLDER_VERSIONS, Servers};
+use cluster_tests::kube::managed::Servers;
 use serde_json::json;
 
 use crate::kubernetes_clusters::installed::{
     check_secrets, cut_power_during_writes, join, pin_a_pod, status_says, wait_for_lockout, wait_for_removal,
 };
-use crate::kubernetes_clusters::loaded::operate;
 
 const PAGE: &str = include_str!("../../../docs/kubernetes/troubleshooting.md");
 

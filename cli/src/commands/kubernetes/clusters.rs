@@ -153,7 +153,7 @@ impl Command {
                 let overview = overview(client).await?;
                 match (output, find(&overview, &name)?) {
                     (Form::Json, status) => say_json(&status),
-                    (Form::Table, status) => write_lines(report::status(&status)).map(drop),
+                    (Form::Table, status) => write_lines(report::status(status)).map(drop),
                 }
             }
             Command::Kubeconfig(args) => kubeconfig::run(args, client).await,

@@ -112,20 +112,22 @@ pub(super) fn attribute_map(pairs: Vec<(String, String)>) -> Result<BTreeMap<Str
 impl SpecFlags {
     pub(super) fn spec(self) -> Result<Spec> {
         ensure!(self.member_cpus.is_finite(), "--member_cpus: expected a finite number");
-        let mut spec = Spec::default();
-        spec.name = self.name;
-        spec.roles = self.roles;
-        spec.attributes = attribute_map(self.attributes)?;
-        spec.members = self.members;
-        spec.member_cpus = self.member_cpus;
-        spec.member_memory_mb = self.member_memory_mb;
-        spec.member_disk_mb = self.member_disk_mb;
-        spec.pod_network = self.pod_network == PodNetwork::Default;
-        spec.pod_cidr = self.pod_cidr;
-        spec.service_cidr = self.service_cidr;
-        spec.image_repository = self.image_repository;
-        spec.disabled_addons = addon_set(&self.disabled_addons);
-        spec.kubelet_config = read("--kubelet_config", Kind::KubeletConfig, self.kubelet_config.as_deref())?;
+        let mut spec = Spec {
+            name: self.name,
+            roles: self.roles,
+            attributes: attribute_map(self.attributes)?,
+            members: self.members,
+            member_cpus: self.member_cpus,
+            member_memory_mb: self.member_memory_mb,
+            member_disk_mb: self.member_disk_mb,
+            pod_network: self.pod_network == PodNetwork::Default,
+            pod_cidr: self.pod_cidr,
+            service_cidr: self.service_cidr,
+            image_repository: self.image_repository,
+            disabled_addons: addon_set(&self.disabled_addons),
+            kubelet_config: read("--kubelet_config", Kind::KubeletConfig, self.kubelet_config.as_deref())?,
+            ..Spec::default()
+        };
         for (program, flag) in self.flags {
             spec.flags.entry(program).or_default().push(flag);
         }

@@ -78,10 +78,12 @@ impl RelayFlags {
             ensure!(!self.relay_local, "--relay_local needs --follower_mode=relay");
             return Ok(None);
         }
-        let mut settings = RelaySettings::default();
-        settings.timeout = self.relay_timeout.0;
-        settings.detection = self.relay_zk_port.map(|port| (port, detection.zk_path.clone()));
-        settings.serves_store = self.relay_zk_store;
+        let mut settings = RelaySettings {
+            timeout: self.relay_timeout.0,
+            detection: self.relay_zk_port.map(|port| (port, detection.zk_path.clone())),
+            serves_store: self.relay_zk_store,
+            ..RelaySettings::default()
+        };
         if self.relay_local {
             let local = settings.local.insert(LocalClients::default());
             (local.addresses, local.store, local.credential) = (addresses, store, self.lent_credential()?);

@@ -80,25 +80,27 @@ impl StoreFlags {
         detection: &DetectionFlags,
         encryption: &EncryptionFlags,
     ) -> anyhow::Result<StoreSettings> {
-        let mut settings = StoreSettings::default();
-        settings.tls_port = self.zk_tls_port;
-        settings.tls_only = self.zk_tls_only;
-        settings.mutual_tls = self
-            .zk_require_client_cert
-            .then(|| encryption.mutual_tls())
-            .transpose()?;
-        settings.super_digest = self.zk_super_digest;
-        settings.session_timeout_min = self.zk_min_session_timeout.0;
-        settings.session_timeout_max = self.zk_max_session_timeout.0;
-        settings.sweep_interval = self.zk_sweep_interval.0;
-        settings.node_bytes_max = self.zk_max_node_bytes;
-        settings.total_bytes_max = self.zk_max_total_bytes;
-        settings.nodes_max = self.zk_max_nodes;
-        settings.sessions_per_address_max = self.zk_max_sessions_per_address;
-        settings.watches_max = self.zk_max_watches;
-        settings.write_rate_max = self.zk_max_write_rate;
-        settings.busy_write_rate = self.zk_busy_write_rate;
-        settings.sessions_max = detection.zk_max_sessions as u64;
+        let mut settings = StoreSettings {
+            tls_port: self.zk_tls_port,
+            tls_only: self.zk_tls_only,
+            mutual_tls: self
+                .zk_require_client_cert
+                .then(|| encryption.mutual_tls())
+                .transpose()?,
+            super_digest: self.zk_super_digest,
+            session_timeout_min: self.zk_min_session_timeout.0,
+            session_timeout_max: self.zk_max_session_timeout.0,
+            sweep_interval: self.zk_sweep_interval.0,
+            node_bytes_max: self.zk_max_node_bytes,
+            total_bytes_max: self.zk_max_total_bytes,
+            nodes_max: self.zk_max_nodes,
+            sessions_per_address_max: self.zk_max_sessions_per_address,
+            watches_max: self.zk_max_watches,
+            write_rate_max: self.zk_max_write_rate,
+            busy_write_rate: self.zk_busy_write_rate,
+            sessions_max: detection.zk_max_sessions as u64,
+            ..StoreSettings::default()
+        };
         if let Some(watches) = detection.zk_max_watches_per_session {
             settings.watches_per_session_max = watches as u64;
         }

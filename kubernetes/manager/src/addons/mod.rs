@@ -141,8 +141,10 @@ mod tests {
 
     #[test]
     fn the_settings_reach_the_manifests() {
-        let mut spec = Spec::default();
-        spec.image_repository = Some("images.example:5000/mirror/".to_owned());
+        let mut spec = Spec {
+            image_repository: Some("images.example:5000/mirror/".to_owned()),
+            ..Spec::default()
+        };
         (spec.pod_cidr, spec.service_cidr) = ("172.20.0.0/16".parse().unwrap(), "172.21.0.0/20".parse().unwrap());
         let text = rendered(&spec);
         assert_eq!(text.matches("images.example:5000/mirror/").count(), 6);

@@ -397,8 +397,10 @@ mod tests {
     #[test]
     fn a_live_node_that_lacks_only_the_operators_network_is_ready() {
         let problem = |pod_network, reason, ready| {
-            let mut spec = Spec::default();
-            spec.pod_network = pod_network;
+            let spec = Spec {
+                pod_network,
+                ..Spec::default()
+            };
             let node = json!({"metadata": {"name": "n1"}, "status": {"conditions": [
                 {"type": MESOS_READY, "reason": reason, "message": "framework"},
                 {"type": "Ready", "status": ready, "message": "kubelet"},

@@ -130,7 +130,9 @@ pub(crate) async fn raise_before_serving(context: &Context, term: u64, needed: u
         };
         match step {
             Step::Serve => break,
-            Step::Raise(number) => drop(context.log.propose(context.log_entry(raise(number))).await?),
+            Step::Raise(number) => {
+                context.log.propose(context.log_entry(raise(number))).await?;
+            }
             Step::Wait(Some(obstacle)) if Instant::now() >= warn_at => {
                 tracing::error!("{obstacle}");
                 warn_at = Instant::now() + WARNING_INTERVAL;

@@ -157,14 +157,16 @@ impl StoreService {
         let responds = |id: &&u64| **id != status.node_id && !status.silent.contains(id);
         let keeps_up = |id: &&u64| status.matched.get(id).is_some_and(|index| *index >= earlier);
         let synced = |group: &BTreeMap<u64, String>| group.keys().filter(responds).filter(keeps_up).count();
-        let mut members = Members::default();
-        members.voters = status.voters.len();
-        members.connected = status
-            .voters
-            .keys()
-            .chain(status.learners.keys())
-            .filter(responds)
-            .count();
+        let mut members = Members {
+            voters: status.voters.len(),
+            connected: status
+                .voters
+                .keys()
+                .chain(status.learners.keys())
+                .filter(responds)
+                .count(),
+            ..Members::default()
+        };
         (members.synced_followers, members.synced_learners) = (synced(&status.voters), synced(&status.learners));
         self.store.set_members(members);
         match quota_warning(tree) {

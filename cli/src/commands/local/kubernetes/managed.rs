@@ -36,10 +36,12 @@ pub(super) struct Managed {
 
 /// The cluster's settings.
 pub(super) fn spec(flags: &Args) -> Result<Spec> {
-    let mut spec = Spec::default();
-    spec.name = NAME.to_owned();
-    spec.roles = machines::ROLES.map(str::to_owned).to_vec();
-    spec.members = flags.members.unwrap_or(1);
+    let mut spec = Spec {
+        name: NAME.to_owned(),
+        roles: machines::ROLES.map(str::to_owned).to_vec(),
+        members: flags.members.unwrap_or(1),
+        ..Spec::default()
+    };
     ensure!([1, 3, 5].contains(&spec.members), "--members: expected 1, 3 or 5");
     ensure!(
         spec.members <= flags.agents.into(),

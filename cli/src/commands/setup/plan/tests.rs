@@ -99,17 +99,18 @@ fn local(role: Role, day: Day, token: Token) -> Local {
             State::Barred(denial)
         }
     };
-    let mut standing = Standing::default();
-    standing.state = match (day, &role) {
-        (Day::New | Day::Reinstalled | Day::ReinstalledWithDisk, _) => State::New,
-        (Day::Gone, Role::Master) => State::Ended,
-        (Day::Gone, Role::Agent) => ended(Denial::Gone),
-        (Day::Revoked, _) => ended(Denial::Revoked),
-        (Day::Cloned, Role::Master | Role::Agent) => State::Copy,
-        _ => State::Live,
+    let standing = Standing {
+        state: match (day, &role) {
+            (Day::New | Day::Reinstalled | Day::ReinstalledWithDisk, _) => State::New,
+            (Day::Gone, Role::Master) => State::Ended,
+            (Day::Gone, Role::Agent) => ended(Denial::Gone),
+            (Day::Revoked, _) => ended(Denial::Revoked),
+            (Day::Cloned, Role::Master | Role::Agent) => State::Copy,
+            _ => State::Live,
+        },
+        has_obsolete_data: role.is_service() && (day == Day::Gone || (day, &role) == (Day::Revoked, &Role::Master)),
+        ..Standing::default()
     };
-    standing.has_obsolete_data =
-        role.is_service() && (day == Day::Gone || (day, &role) == (Day::Revoked, &Role::Master));
     Local {
         has_identity: is_installed,
         is_enrolled: is_installed,

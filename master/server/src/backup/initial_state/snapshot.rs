@@ -122,7 +122,6 @@ fn each_part(
 ) -> Result<(), SnapshotFileError> {
     let mut input = reader(file);
     let (head, mut input) = open(&mut input, keys)?;
-    let head = head;
     let last = Position {
         term: head.term,
         index: head.index,

@@ -139,8 +139,9 @@ pub(crate) async fn authorize(context: &Context, caller: &Caller, request: &Http
     {
         return answer;
     }
-    let mut grant = Grant::default();
-    grant.principal = caller.principal.as_deref().map(str::to_owned);
-    grant.needs_client_certificate = matches!(context.config.encryption.api, Protection::Mutual);
+    let grant = Grant {
+        principal: caller.principal.as_deref().map(str::to_owned),
+        needs_client_certificate: matches!(context.config.encryption.api, Protection::Mutual),
+    };
     json(&Parameters::new(), &grant).into()
 }

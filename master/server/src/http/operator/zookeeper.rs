@@ -63,7 +63,7 @@ pub(crate) fn without_data(path: String, node: &Node) -> zookeeper_protocol::cli
             NodeKind::Ttl(millis) => Mode::Ttl(millis),
         },
         data: None,
-        acl: node.acl().iter().cloned().collect(),
+        acl: node.acl().to_vec(),
         stat: node.stat(),
     }
 }
@@ -186,10 +186,12 @@ pub(crate) async fn nodes(context: &Context, caller: &Caller, request: &HttpRequ
 
 fn room(tree: &Tree, settings: &Settings) -> Room {
     let left = |allowance: Allowance| allowance.hard.map(|hard| hard.saturating_sub(allowance.used));
-    let mut room = Room::default();
-    room.node_bytes = settings.node_bytes_max;
-    room.nodes = settings.nodes_max.saturating_sub(tree.node_count() as u64);
-    room.bytes = settings.total_bytes_max.saturating_sub(tree.bytes());
+    let mut room = Room {
+        node_bytes: settings.node_bytes_max,
+        nodes: settings.nodes_max.saturating_sub(tree.node_count() as u64),
+        bytes: settings.total_bytes_max.saturating_sub(tree.bytes()),
+        ..Room::default()
+    };
     let quotas = tree.quotas();
     room.quotas = Vec::from_iter(quotas.map(|(path, quota)| (path.to_owned(), left(quota.nodes), left(quota.bytes))));
     room

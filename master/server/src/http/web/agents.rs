@@ -131,8 +131,10 @@ pub(super) async fn list(scene: Arc<Scene>) -> Result<List<AgentItem>, Answer> {
     scene
         .read(move |scene| {
             let item = |id| {
-                let mut item = AgentItem::default();
-                item.agent = row(scene, id, &offers)?;
+                let mut item = AgentItem {
+                    agent: row(scene, id, &offers)?,
+                    ..AgentItem::default()
+                };
                 item.workload.usage = usage::of_agent(scene, id);
                 item.workload.location = location(&scene.registry, id);
                 Ok(item)
@@ -166,27 +168,28 @@ fn details(scene: &Scene, id: &AgentId, offers: &[(OfferId, OfferSoftState)]) ->
     let (tasks, mut workload) = (tasks::newest(scene, &filter), pages::view::Workload::default());
     workload.usage = usage::of_agent(scene, id);
     workload.location = location(registry, id);
-    let mut page = AgentPage::default();
-    page.explanation = explanation(scene, agent.state);
-    page.total = registry
-        .agent(id)
-        .map(|agent| rights.visible(&agent.total).to_string())
-        .unwrap_or_default();
-    page.attributes = record.map(|record| attributes(record)).unwrap_or_default();
-    page.maintenance = record
-        .filter(|_| sees_schedule)
-        .and_then(|record| maintenance(registry, record));
-    page.offers = Window::EXCERPT.list(offers.len(), offers.into_iter().take(Window::EXCERPT.limit));
-    page.tasks = tasks;
-    page.actions = match registry.deactivation(id).map(|deactivation| deactivation.drain) {
-        _ if record.is_none() => Vec::new(),
-        None => vec![Action::Deactivate, Action::Drain, Action::MarkGone],
-        Some(None) => vec![Action::Reactivate, Action::Drain, Action::MarkGone],
-        Some(Some(drain)) if drain.is_done => vec![Action::Reactivate, Action::MarkGone],
-        Some(Some(_)) => vec![Action::MarkGone],
+    let page = AgentPage {
+        explanation: explanation(scene, agent.state),
+        total: registry
+            .agent(id)
+            .map(|agent| rights.visible(&agent.total).to_string())
+            .unwrap_or_default(),
+        attributes: record.map(|record| attributes(record)).unwrap_or_default(),
+        maintenance: record
+            .filter(|_| sees_schedule)
+            .and_then(|record| maintenance(registry, record)),
+        offers: Window::EXCERPT.list(offers.len(), offers.into_iter().take(Window::EXCERPT.limit)),
+        tasks,
+        actions: match registry.deactivation(id).map(|deactivation| deactivation.drain) {
+            _ if record.is_none() => Vec::new(),
+            None => vec![Action::Deactivate, Action::Drain, Action::MarkGone],
+            Some(None) => vec![Action::Reactivate, Action::Drain, Action::MarkGone],
+            Some(Some(drain)) if drain.is_done => vec![Action::Reactivate, Action::MarkGone],
+            Some(Some(_)) => vec![Action::MarkGone],
+        },
+        agent,
+        workload,
     };
-    page.agent = agent;
-    page.workload = workload;
     Ok(page)
 }
 

@@ -101,8 +101,10 @@ pub(super) fn of(
     row: &TaskRow,
     task: &Task,
 ) -> TaskCondition {
-    let mut condition = TaskCondition::default();
-    condition.pod = pod(task);
+    let mut condition = TaskCondition {
+        pod: pod(task),
+        ..TaskCondition::default()
+    };
     if query.with_details {
         condition.cause = cause(task);
         // The last status may be the master's own.

@@ -98,23 +98,24 @@ fn details(scene: &Scene, offers: List<Offer>) -> Result<FrameworkPage, Answer> 
         ..Filter::default()
     };
     let tasks = tasks::newest(scene, &filter);
-    let mut page = FrameworkPage::default();
-    page.framework = scene.web.task_totals.read(|totals, _| row(scene, totals, framework));
-    page.user = info.user.clone();
-    page.principal = info.principal.clone();
-    page.hostname = info.hostname.clone();
-    page.webui_url = info.webui_url.clone();
-    page.registered_at = framework.registered_at.0;
-    page.failover_timeout_seconds = Some(info.failover_timeout().max(0.0)).filter(|seconds| seconds.is_finite());
-    page.checkpoint = framework.checkpoints();
-    page.capabilities = info
-        .capabilities
-        .iter()
-        .map(|it| it.r#type().as_str_name().to_owned())
-        .collect();
-    page.suppressed_roles = subscription.suppressed_roles;
-    page.offers = offers;
-    page.tasks = tasks;
+    let page = FrameworkPage {
+        framework: scene.web.task_totals.read(|totals, _| row(scene, totals, framework)),
+        user: info.user.clone(),
+        principal: info.principal.clone(),
+        hostname: info.hostname.clone(),
+        webui_url: info.webui_url.clone(),
+        registered_at: framework.registered_at.0,
+        failover_timeout_seconds: Some(info.failover_timeout().max(0.0)).filter(|seconds| seconds.is_finite()),
+        checkpoint: framework.checkpoints(),
+        capabilities: info
+            .capabilities
+            .iter()
+            .map(|it| it.r#type().as_str_name().to_owned())
+            .collect(),
+        suppressed_roles: subscription.suppressed_roles,
+        offers,
+        tasks,
+    };
 
     Ok(page)
 }

@@ -158,9 +158,10 @@ impl Web {
             path::MASTERS => Box::new(masters::page(self, &query.masters)),
             path::FAILOVERS => Box::new(failovers::history(self)),
             path::WHY_NOT => {
-                let mut page = ExplanationPage::default();
-                page.explanation = why_not::explanation(self, query).await?;
-                page.requests = stuck::requests(self, query).await?;
+                let page = ExplanationPage {
+                    explanation: why_not::explanation(self, query).await?,
+                    requests: stuck::requests(self, query).await?,
+                };
                 Box::new(page)
             }
             path::AGENTS => Box::new(agents::list(self.scene(query).await?).await?),

@@ -37,9 +37,10 @@ pub(super) async fn requests(web: &Web, query: &Query) -> Result<StuckRequests, 
         is_visible && (wanted.is_none() || wanted.as_ref() == id)
     });
     stuck.sort_by_key(|it| it.since);
-    let mut view = StuckRequests::default();
-    view.stuck_count = stuck.len();
-    view.stuck = Vec::from_iter(stuck.into_iter().take(LISTED).map(|it| row(registry, query, it)));
+    let view = StuckRequests {
+        stuck_count: stuck.len(),
+        stuck: Vec::from_iter(stuck.into_iter().take(LISTED).map(|it| row(registry, query, it))),
+    };
     Ok(view)
 }
 

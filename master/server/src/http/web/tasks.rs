@@ -123,10 +123,10 @@ impl Found {
     }
 
     pub(super) fn item(self, web: &Arc<Web>, query: &Query, absent: &BTreeMap<AgentId, Absence>) -> TaskItem {
-        let mut item = TaskItem::default();
-        item.condition = condition::of(web, query, absent, &self.row, &self.task);
-        item.task = self.row;
-        item
+        TaskItem {
+            condition: condition::of(web, query, absent, &self.row, &self.task),
+            task: self.row,
+        }
     }
 }
 
@@ -252,22 +252,23 @@ fn details(registry: &Registry, framework: &Framework, task: &registry::Task) ->
     container_id.reverse();
     let ports = Some(task.resources.ranges("ports")).filter(|ports| !ports.is_empty());
     let labels = details.labels.unwrap_or_default().labels.into_iter();
-    let mut page = TaskPage::default();
-    page.task = row(registry, framework, task);
-    page.agent_address = agent_address(registry, &task.agent_id);
-    page.executor_id = task.executor_id.as_ref().map(ToString::to_string);
-    page.container_id = container_id;
-    page.user = details.user.unwrap_or_else(|| framework.info.user.clone());
-    page.image = details.container.and_then(image);
-    page.ports = ports.map(|ports| Value::Ranges(Box::new(ports)).to_string());
-    page.labels = labels
-        .map(|label| (label.key, label.value.unwrap_or_default()))
-        .collect();
-    page.kill_requested = task.kill.is_some();
-    page.statuses = statuses.iter().map(status).collect();
-    page.log = None;
-    page.log_error = None;
-    page
+    TaskPage {
+        task: row(registry, framework, task),
+        agent_address: agent_address(registry, &task.agent_id),
+        executor_id: task.executor_id.as_ref().map(ToString::to_string),
+        container_id,
+        user: details.user.unwrap_or_else(|| framework.info.user.clone()),
+        image: details.container.and_then(image),
+        ports: ports.map(|ports| Value::Ranges(Box::new(ports)).to_string()),
+        labels: labels
+            .map(|label| (label.key, label.value.unwrap_or_default()))
+            .collect(),
+        kill_requested: task.kill.is_some(),
+        statuses: statuses.iter().map(status).collect(),
+        log: None,
+        log_error: None,
+        ..TaskPage::default()
+    }
 }
 
 fn image(container: ContainerInfo) -> Option<String> {

@@ -86,19 +86,19 @@ fn session(tree: &Tree, session: &Session) -> ZkSession {
             .and_then(|end| tree.node(&path[..end.max(1)]))
             .is_some_and(is_public)
     };
-    let mut row = ZkSession::default();
-    row.id = format!("{:#x}", session.id);
-    row.address = session.address.to_string();
-    row.master = session.master;
-    row.timeout_micros = micros(session.timeout_ms.into()).unwrap_or(0);
-    row.opened_at = micros(session.opened_ms).unwrap_or(0);
-    row.ephemerals = tree.ephemerals(session.id).count() as u64;
-    row.example = tree
-        .ephemerals(session.id)
-        .take(EXAMPLES_TRIED)
-        .find(is_listed)
-        .map(str::to_owned);
-    row
+    ZkSession {
+        id: format!("{:#x}", session.id),
+        address: session.address.to_string(),
+        master: session.master,
+        timeout_micros: micros(session.timeout_ms.into()).unwrap_or(0),
+        opened_at: micros(session.opened_ms).unwrap_or(0),
+        ephemerals: tree.ephemerals(session.id).count() as u64,
+        example: tree
+            .ephemerals(session.id)
+            .take(EXAMPLES_TRIED)
+            .find(is_listed)
+            .map(str::to_owned),
+    }
 }
 
 pub(super) fn sessions(web: &Web, query: &Query) -> Result<List<ZkSession>, Answer> {

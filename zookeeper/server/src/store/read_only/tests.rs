@@ -215,7 +215,7 @@ fn a_client_with_too_many_watches_is_told_by_the_end_of_its_connection() {
     for number in 0..8 {
         let path = format!("/{number}");
         let exists = Request::Exists {
-            path: (&path).to_string(),
+            path: path.to_string(),
             watch: true,
         };
         assert_eq!(ask(&mut session, exists).0, error_code::NO_NODE);

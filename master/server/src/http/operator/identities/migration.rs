@@ -9,8 +9,10 @@ use crate::security::identities::{Failure, commit};
 
 impl Handler<'_> {
     pub(super) async fn migration_progress(&self) -> Result<MigrationProgress, Failure> {
-        let mut progress = MigrationProgress::default();
-        progress.is_finished = !self.context.authentication.migration.is_in_progress();
+        let mut progress = MigrationProgress {
+            is_finished: !self.context.authentication.migration.is_in_progress(),
+            ..MigrationProgress::default()
+        };
         if !progress.is_finished {
             let obstacles = actor::ask(self.context, |leadership| leadership.revocation().check_migration()).await;
             let obstacles = obstacles.ok_or_else(|| Failure::Unavailable("the leader is changing".to_owned()))?;
