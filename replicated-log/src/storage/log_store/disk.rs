@@ -16,6 +16,7 @@ use super::journal::{Backlog, JOURNAL_FILE, Journal};
 use super::large::LargeValues;
 use super::layout::{self, Layout, OpenError, TREES_FILE, Trees};
 use super::mark::Mark;
+use super::sled::segments::rewrite_tail;
 use super::{Change, Disk, NodeRecord, Recovered};
 use crate::storage::directory::Directory;
 
@@ -114,6 +115,10 @@ impl<T: Trees> LogDisk<T> {
             }
             let (mut mark, mut journal) = (Mark::open(directory)?, Journal::open(directory)?);
             trees.sync()?;
+            if directory.mount().is_none() {
+                // The journal is about to give up its copy of what sled has.
+                rewrite_tail(&directory.open_or_create(TREES_FILE)?)?;
+            }
             directory.sync_everything()?;
             let (layout, recovered) = load(trees, directory, backlog)?;
             mark.note_durably(layout.writes)?;

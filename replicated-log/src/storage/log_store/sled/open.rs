@@ -5,14 +5,12 @@ use std::io;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use super::super::checkpoint::file_names;
 use super::super::damage::reading;
 use super::super::disk::{load, open_trees};
 use super::super::layout::{self, OpenError, TREES_FILE};
 use super::super::{NodeRecord, Recovered};
 use super::scan::preserving_segments;
 use super::{SledDisk, SledTrees, former, sled_error};
-use crate::storage::directory::Directory;
 
 /// For how long the lock may stay with a dying process before the start fails.
 const LOCK_PATIENCE: Duration = Duration::from_secs(10);
@@ -28,7 +26,6 @@ pub(crate) fn open_or_upgrade(
     may_upgrade: bool,
 ) -> Result<(SledDisk, Recovered), OpenError> {
     former::finish_rewriting(directory)?;
-    forget_cached_pages(&directory.into())?;
     let (mut disk, recovered) = open_as_it_is(directory, node, may_upgrade)?;
     if !disk.layout().has_larger_values {
         return Ok((disk, recovered));
@@ -36,20 +33,6 @@ pub(crate) fn open_or_upgrade(
     drop(disk);
     former::rewrite(directory, node, &recovered)?;
     open_as_it_is(directory, node, true)
-}
-
-/// Linux keeps the pages of a failed write in its cache as if they were written, and no later sync writes them. Trusting them, a
-/// start would give up the journal's copy of entries that sled does not have on the device.
-fn forget_cached_pages(directory: &Directory) -> io::Result<()> {
-    for name in file_names(directory)? {
-        let file = directory.open(&name)?;
-        // The first sync also reports a failure that the last process has not seen. The start syncs again before it relies on one.
-        if let Err(error) = file.sync() {
-            tracing::warn!(%error, name, "a write before this start has failed; reading what the device has");
-        }
-        file.evict()?;
-    }
-    Ok(())
 }
 
 #[cfg(test)]

@@ -158,3 +158,12 @@ pub(super) fn read(file: &File, number: u64, offset: u64) -> io::Result<Segment>
     let bytes = file.read_at(offset, SEGMENT_BYTES)?.into();
     Ok(Segment { number, bytes })
 }
+
+/// Linux keeps the pages of a failed write in its cache as if they were written, and no later sync writes them. This makes the
+/// next sync do so. sled must be idle, and hold its lock.
+pub(in super::super) fn rewrite_tail(file: &File) -> io::Result<()> {
+    for offset in locate(file)?.into_values().rev().take(TAIL_SEGMENTS) {
+        file.write_at(offset, &file.read_at(offset, SEGMENT_BYTES)?)?;
+    }
+    Ok(())
+}
