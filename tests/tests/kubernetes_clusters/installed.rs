@@ -169,7 +169,10 @@ fn machines_that_have_left_are_locked_out_and_a_rebuild_loses_no_write() -> Resu
     servers.run(3, "echo MESOS_ISOLATION=posix/cpu,posix/mem >>/etc/mesoraft/agent")?;
     join(&servers, 3, "")?;
     status_says(&servers, "no cgroup")?;
-    servers.run(3, "sed -i /ISOLATION/d /etc/mesoraft/agent; mesoraft join --kubernetes")?;
+    servers.run(
+        3,
+        "sed -i /ISOLATION/d /etc/mesoraft/agent /etc/mesoraft/agent.installed; mesoraft join --kubernetes",
+    )?;
     status_says(&servers, "2/2 ready")?;
 
     revoke_and_join_again(&servers, &api)?;
