@@ -186,7 +186,7 @@ impl Batcher {
     pub(crate) async fn run(mut self, stop: CancellationToken) {
         let (mut commits, mut stopped_now) = (FuturesOrdered::new(), pin!(stop.cancelled()));
         loop {
-            let (queued, committer, pause) = (self.queued(), &self.committer, &self.pause);
+            let (queued, committer, pause) = (self.queued_bytes(), &self.committer, &self.pause);
             let has_proposal = !self.taken.is_empty();
             let due = has_proposal
                 .then(|| self.pacing.due(queued, || committer.delays()))
@@ -225,8 +225,12 @@ impl Batcher {
         self.taken.len() + self.queue.len()
     }
 
+    fn queued_bytes(&self) -> usize {
+        self.bytes.load(Ordering::Relaxed)
+    }
+
     fn send(&mut self, unpaused: OwnedRwLockReadGuard<()>) -> impl Future<Output = Commit> + use<> {
-        let queued = self.queued();
+        let queued = self.queued_bytes();
         let (commands, replies) = self.next_group();
         let group = CommandGroup::new(self.waiting.origin(), self.in_flight.end, commands);
         self.waiting.insert(group.group, replies);
@@ -252,7 +256,8 @@ impl Batcher {
         {
             reply(Err(error.clone()));
         }
-        self.pacing.finish(flight, self.queued(), || self.committer.delays());
+        self.pacing
+            .finish(flight, self.queued(), self.queued_bytes(), || self.committer.delays());
     }
 
     /// Takes as many queued proposals as fit into one entry, at least one.

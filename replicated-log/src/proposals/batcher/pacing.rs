@@ -4,7 +4,8 @@
 //! * On slow links, entries are pipelined, one sync apart. Closer ones would only wait at the disks.
 //! * Otherwise there is one in flight, and the next takes all that has arrived meanwhile, which costs the least CPU time.
 //! * On slow disks, that next one briefly waits for the proposers who were just answered (group commit). Without them it would
-//!   make them wait for its whole sync, and the two halves would keep doubling each other's latency.
+//!   make them wait for its whole sync, and the two halves would keep doubling each other's latency. It counts their
+//!   bytes, because a proposer may pack the same requests into any number of commands.
 
 use std::time::Duration;
 
@@ -20,6 +21,8 @@ const TICK: Duration = Duration::from_millis(1);
 const PIPELINE_DEPTH: u32 = 32;
 /// A group commit waits for at most this part of the last commit's time.
 const WAIT_DIVISOR: u32 = 16;
+/// This part of the answered bytes need not return, since packing them differently changes their size.
+const SLACK_DIVISOR: usize = 16;
 /// Commits without that wait after one that was in vain, because the proposers do not write in a loop.
 const WAITS_SKIPPED: u32 = 8;
 
@@ -50,7 +53,7 @@ pub(super) struct Flight {
 
 #[derive(Clone, Copy, Debug)]
 struct GroupCommit {
-    /// The queue's length once all answered proposers are back.
+    /// The queue's bytes once nearly all answered proposers are back.
     expected: usize,
     answered: usize,
     until: Instant,
@@ -86,12 +89,12 @@ impl Pacing {
         self.byte_limit
     }
 
-    /// The queue's length beyond which further proposals do not change [`Pacing::due`].
+    /// The queue's bytes beyond which further proposals do not change [`Pacing::due`].
     pub(super) fn awaited(&self) -> usize {
         self.group_commit.map_or(1, |it| it.expected)
     }
 
-    /// When an entry with the `queued` proposals may leave. `None`: not before the next commit.
+    /// When an entry with the `queued` bytes may leave. `None`: not before the next commit.
     pub(super) fn due(&self, queued: usize, delays: impl FnOnce() -> Delays) -> Option<Instant> {
         if self.entries > 0 {
             let spacing = delays().spacing().filter(|_| self.bytes < self.byte_limit);
@@ -101,14 +104,12 @@ impl Pacing {
         Some(waiting.map_or(self.last_sent, |it| it.until))
     }
 
-    /// An entry leaves, out of `queued` proposals.
+    /// An entry leaves, out of `queued` bytes.
     pub(super) fn send(&mut self, queued: usize, commands: usize, bytes: usize) -> Flight {
-        if self
-            .group_commit
-            .take()
-            .is_some_and(|it| queued + it.answered / 2 < it.expected)
-        {
-            self.waits_to_skip = WAITS_SKIPPED;
+        if let Some(GroupCommit { expected, answered, .. }) = self.group_commit.take() {
+            let is_in_vain = queued + answered / 2 < expected;
+            tracing::debug!(queued, expected, is_in_vain, "waited for a group commit");
+            self.waits_to_skip = if is_in_vain { WAITS_SKIPPED } else { 0 };
         }
         (self.entries, self.bytes, self.last_sent) = (self.entries + 1, self.bytes + bytes, Instant::now());
         Flight {
@@ -119,8 +120,14 @@ impl Pacing {
         }
     }
 
-    /// An entry was applied or has failed, and `queued` proposals wait.
-    pub(super) fn finish(&mut self, flight: Flight, queued: usize, delays: impl FnOnce() -> Delays) {
+    /// An entry was applied or has failed, and `queued` proposals wait with `queued_bytes`.
+    pub(super) fn finish(
+        &mut self,
+        flight: Flight,
+        queued: usize,
+        queued_bytes: usize,
+        delays: impl FnOnce() -> Delays,
+    ) {
         (self.entries, self.bytes) = (self.entries - 1, self.bytes - flight.bytes);
         let time = flight.sent.elapsed();
         // A proposer waits for the entries ahead and for its own, and all have to fit into its timeout.
@@ -129,8 +136,8 @@ impl Pacing {
             false => self.byte_limit * 2,
         };
         self.byte_limit = limit.clamp(BYTES_MIN, BYTES_MAX);
-        let (expected, has_room) = (queued + flight.commands, 2 * flight.bytes < self.byte_limit);
-        if self.entries > 0 || !(2..=super::GROUP_COMMANDS_MAX).contains(&expected) || !has_room {
+        let (commands, has_room) = (queued + flight.commands, 2 * flight.bytes < self.byte_limit);
+        if self.entries > 0 || !(2..=super::GROUP_COMMANDS_MAX).contains(&commands) || !has_room {
             return;
         }
         if self.waits_to_skip > 0 {
@@ -140,8 +147,8 @@ impl Pacing {
         let delays = delays();
         if delays.sync > TICK && delays.spacing().is_none() {
             self.group_commit = Some(GroupCommit {
-                expected,
-                answered: flight.commands,
+                expected: queued_bytes + flight.bytes - flight.bytes / SLACK_DIVISOR,
+                answered: flight.bytes,
                 until: Instant::now() + TICK.max(time / WAIT_DIVISOR),
             });
         }
@@ -183,16 +190,16 @@ mod tests {
     async fn a_slow_disk_waits_for_answered_proposers_unless_they_did_not_return_last_time() {
         let (mut pacing, disk) = (Pacing::new(TIMEOUT), millis(1, 80));
         let commit = async |pacing: &mut Pacing, commands, queued| {
-            let flight = pacing.send(commands, commands, 100);
+            let flight = pacing.send(10 * commands, commands, 10 * commands);
             advance(Duration::from_millis(80)).await;
-            pacing.finish(flight, queued, disk);
+            pacing.finish(flight, queued, 10 * queued, disk);
         };
         commit(&mut pacing, 1, 0).await;
         assert_eq!(wait(&pacing, 1, disk), Some(0));
         commit(&mut pacing, 6, 10).await;
-        assert_eq!([10, 16].map(|queued| wait(&pacing, queued, disk)), [Some(5), Some(0)]);
+        assert_eq!([100, 157].map(|queued| wait(&pacing, queued, disk)), [Some(5), Some(0)]);
         commit(&mut pacing, 10, 10).await;
-        assert_eq!(wait(&pacing, 10, disk), Some(0));
+        assert_eq!(wait(&pacing, 100, disk), Some(0));
     }
 
     #[tokio::test(start_paused = true)]
@@ -204,7 +211,7 @@ mod tests {
                 assert!(round < 10 || 2 * time <= TIMEOUT, "{time:?}");
                 let flight = pacing.send(1, 1, pacing.byte_limit());
                 advance(time).await;
-                pacing.finish(flight, 0, Delays::default);
+                pacing.finish(flight, 0, 0, Delays::default);
             }
         }
         assert_eq!(pacing.byte_limit(), BYTES_MAX);
