@@ -82,10 +82,10 @@ pub struct ReplicaConfig {
     pub timers: Timers,
     /// Entries between two snapshots. Default: 50,000.
     pub snapshot_every: u64,
-    /// Bytes of commands between two snapshots, whatever the number of entries. Default: 256 MiB. The log is also in
-    /// memory, so this bounds both. While little is written, an eighth of it counts.
+    /// The most bytes of commands between two snapshots, whatever the number of entries. Default: 256 MiB. The log is also
+    /// in memory, so this bounds both. A small state gets fewer, and while little is written, an eighth counts.
     pub snapshot_every_bytes: u64,
-    /// Bytes of commands kept behind a snapshot, whatever the number of entries. Default: 64 MiB.
+    /// The most bytes of commands kept behind a snapshot, for a large state or a member that lags. Default: 64 MiB.
     pub bytes_kept: u64,
     /// Entries kept behind a snapshot for followers that lag a little. Default: 10,000.
     pub entries_kept: u64,

@@ -215,7 +215,9 @@ impl Filesystem for VolatileFs {
         reply: ReplyData,
     ) {
         let mut disk = self.disk();
-        if disk.faults.fail_reads {
+        let blocks = offset / 4096..(offset + u64::from(size)).div_ceil(4096);
+        let is_bad = |(inode, block)| inode == node.0 && blocks.contains(&block);
+        if disk.faults.fail_reads || disk.faults.bad_block.is_some_and(is_bad) {
             return reply.error(Errno::EIO);
         }
         match disk.nodes.file(node) {

@@ -30,6 +30,8 @@ pub struct Faults {
     pub fail_writes: bool,
     /// Reads fail with EIO.
     pub fail_reads: bool,
+    /// Reads fail with EIO if they touch this block of 4 KiB in the file with this inode.
+    pub bad_block: Option<(u64, u64)>,
     /// Syncs fail with EIO, and make nothing durable.
     pub fail_syncs: bool,
     /// Nothing grows: ENOSPC.

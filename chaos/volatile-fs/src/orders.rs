@@ -21,7 +21,7 @@ const LOOK: Duration = Duration::from_millis(5);
 
 impl VolatileFs {
     /// Carries out one of these orders: `heal`, `cut`, `tear SEED`, `fail`, `fail-syncs`, `full`, `slow MICROSECONDS`,
-    /// `slow-syncs MICROSECONDS`, `hang` (no sync completes until `heal`),
+    /// `slow-syncs MICROSECONDS`, `hang` (no sync completes until `heal`), `bad-block INODE BLOCK`,
     /// `copy DIRECTORY` and `copy-torn SEED DIRECTORY` (what `cut` and `tear SEED` would leave).
     ///
     /// # Errors
@@ -51,6 +51,11 @@ impl VolatileFs {
                 fail_syncs: true,
                 ..healthy
             }),
+            "bad-block" => {
+                let (inode, block) = argument.split_once(' ').unwrap_or((argument, ""));
+                let bad_block = Some((parsed(inode)?, parsed(block)?));
+                self.set_faults(Faults { bad_block, ..healthy });
+            }
             "full" => self.set_faults(Faults { full: true, ..healthy }),
             "slow" => self.set_faults(Faults {
                 latency: Duration::from_micros(number()?),

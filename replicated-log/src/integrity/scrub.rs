@@ -63,8 +63,12 @@ impl Scrubber {
 
     pub(crate) async fn run(self: Arc<Self>) {
         loop {
-            // Both a request and the timeout start a scrub.
-            drop(timeout(INTERVAL, self.guard.scrub_requests.notified()).await);
+            tokio::select! {
+                biased;
+                () = self.guard.scrub_requests.notified() => {}
+                () = self.guard.store.meets_damage() => {}
+                () = sleep(INTERVAL) => {}
+            }
             let mut pause = PAUSE_MIN;
             while self.scrub().await.is_err() {
                 let was_paused = self.controls.allows_repair().is_err();

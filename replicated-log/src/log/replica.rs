@@ -190,6 +190,7 @@ impl Replica {
             config.clone(),
             raft.clone(),
             store.clone(),
+            subjects.scrubber.snapshots.clone(),
             transport.clone(),
             status.clone(),
             ticks,

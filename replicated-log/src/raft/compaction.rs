@@ -1,5 +1,5 @@
 //! Keeps the log small in bytes. openraft counts entries; ours differ in size by a factor of many thousands, and all
-//! of them are in memory too.
+//! of them are in memory too. A small state has a short log, because its snapshots are cheap to write and to send.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,11 +11,17 @@ use super::Raft;
 use crate::config::ReplicaConfig;
 use crate::status::Status;
 use crate::storage::log_store::LogStore;
+use crate::storage::snapshot::SnapshotStore;
 use crate::transport::{Lane, Transport};
 use crate::types::ticks::Ticks;
 
 /// Pause between two looks: a quarter second of full load is some ten MiB.
 const LOOK_EVERY: Duration = Duration::from_millis(250);
+
+/// The log grows to so many times the last snapshot's size, which bounds the share of snapshots in all that is written.
+const LOG_PER_SNAPSHOT: u64 = 4;
+/// It grows at least to these bytes, and a half of them is kept behind a snapshot. A new leader has that for a member that lags.
+const LOG_BYTES_MIN: u64 = 8 << 20;
 
 /// A start replays commands several times more slowly than it reads a snapshot. So when the log has grown by less than these bytes
 /// at each of so many looks, and there is time to spare, a snapshot is due after this part of the usual bytes.
@@ -28,6 +34,7 @@ pub(crate) async fn run(
     config: Arc<ReplicaConfig>,
     raft: Raft,
     store: LogStore,
+    snapshots: Arc<SnapshotStore>,
     transport: Transport,
     status: watch::Receiver<Status>,
     ticks: Ticks,
@@ -54,7 +61,8 @@ pub(crate) async fn run(
         let is_busy = is_above(CALM_BYTES, std::mem::replace(&mut applied_before, applied));
         calm_looks = if is_busy { 0 } else { CALM_LOOKS.min(calm_looks + 1) };
         let part = if calm_looks == CALM_LOOKS { CALM_PART } else { 1 };
-        let is_due = is_above(config.snapshot_every_bytes / part, snapshot);
+        let log_bytes = LOG_BYTES_MIN.max(LOG_PER_SNAPSHOT * snapshots.current_bytes());
+        let is_due = is_above(log_bytes.min(config.snapshot_every_bytes) / part, snapshot);
         if is_due && applied > snapshot && asked_at != Some(snapshot) {
             asked_at = Some(snapshot);
             if raft.trigger().snapshot().await.is_err() {
@@ -62,10 +70,12 @@ pub(crate) async fn run(
             }
         }
         // Only what a snapshot covers is purged.
-        let upto = store
-            .index_of_youngest(config.bytes_kept)
-            .and_then(|first| first.checked_sub(1))
-            .min(snapshot);
+        let before_youngest = |bytes| store.index_of_youngest(bytes)?.checked_sub(1);
+        let mut upto = before_youngest(config.bytes_kept.min(log_bytes / 2));
+        if let Some(slowest) = slowest_member(&now) {
+            upto = upto.min(slowest.max(before_youngest(config.bytes_kept)));
+        }
+        let upto = upto.min(snapshot);
         if let Some(upto) = upto
             && upto > purged_upto
         {
@@ -75,6 +85,12 @@ pub(crate) async fn run(
             }
         }
     }
+}
+
+/// The last entry of the member that lags most, if this replica leads others. It gets entries rather than a snapshot as long as
+/// the limit allows.
+fn slowest_member(status: &Status) -> Option<Option<u64>> {
+    status.matched.values().min().copied().filter(|_| status.is_leader())
 }
 
 /// openraft purges nothing that a replication stream still needs, and a member with a full or hung disk keeps its stream for ever.

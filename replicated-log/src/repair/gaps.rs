@@ -7,7 +7,7 @@ use crate::storage::fragments::Fragments;
 use crate::transport::{parse_log_id, proto, wire};
 
 impl Fragments {
-    pub(super) fn gaps(&self, accepts_snapshot: bool) -> proto::Gaps {
+    pub(crate) fn gaps(&self, accepts_snapshot: bool) -> proto::Gaps {
         proto::Gaps {
             missing: self.missing(),
             term_ends: self.term_ends(),
@@ -18,7 +18,7 @@ impl Fragments {
     }
 
     /// Keeps only what provably belongs into another log's gaps.
-    pub(super) fn restrict_to(&mut self, gaps: &proto::Gaps) {
+    pub(crate) fn restrict_to(&mut self, gaps: &proto::Gaps) {
         let shared = |(term, end): (u64, u64)| Some(end.min(*gaps.term_ends.get(&term)?));
         let by_term = self.term_ends().into_iter().filter_map(shared).max();
         let mut identical = by_term.max(self.committed().index().min(gaps.committed_index));

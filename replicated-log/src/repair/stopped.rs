@@ -5,13 +5,14 @@
 
 use std::fs::{self, File, TryLockError};
 use std::io;
+use std::io::Write;
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
 use openraft::EntryPayload;
 
 use crate::integrity::quarantine::Quarantine;
-use crate::storage::directory::{Directory, LOG, SNAPSHOTS, if_present};
+use crate::storage::directory::{self, Directory, LOG, SNAPSHOTS, if_present};
 use crate::storage::fragments::Fragments;
 use crate::storage::log_store::{NodeRecord, OpenError, TREES_FILE, sled};
 use crate::storage::snapshot::{Image, check_snapshot};
@@ -271,6 +272,7 @@ fn lock(log: &Path) -> io::Result<Option<File>> {
 
 /// Copies what is in a directory, with the directories in it.
 fn copy(from: &Path, to: &Path) -> io::Result<()> {
+    const COPY_BYTES: usize = 1 << 20;
     let mut waiting: Vec<(PathBuf, PathBuf)> = vec![(from.to_owned(), to.to_owned())];
     while let Some((from, to)) = waiting.pop() {
         fs::create_dir_all(&to)?;
@@ -279,11 +281,12 @@ fn copy(from: &Path, to: &Path) -> io::Result<()> {
             let target = to.join(entry.file_name());
             if entry.file_type()?.is_dir() {
                 waiting.push((entry.path(), target));
-            } else if let Err(error) = fs::copy(entry.path(), target)
-                // What precedes a bad block is copied, and the checks notice that the rest is missing.
-                && error.raw_os_error() != Some(nix::libc::EIO)
-            {
-                return Err(error);
+            } else {
+                let source = directory::File::Real(File::open(entry.path())?.into());
+                let mut target = File::create(target)?;
+                for offset in (0..source.len()?).step_by(COPY_BYTES) {
+                    target.write_all(&source.read_around_errors(offset, COPY_BYTES)?)?;
+                }
             }
         }
     }

@@ -16,6 +16,7 @@ pub(crate) const LOG: &str = "log";
 pub(crate) const SNAPSHOTS: &str = "snapshots";
 /// Space that must be free before a write begins: room for what sled writes behind our back and for one snapshot frame.
 const FREE_BYTES_MIN: u64 = 64 << 20;
+const BLOCK_BYTES: u64 = 4096;
 
 /// A directory, which need not exist yet.
 #[derive(Clone, Debug)]
@@ -48,6 +49,12 @@ impl std::fmt::Display for Directory {
         let prefix = if self.mount.is_some() { "(memory)/" } else { "" };
         write!(formatter, "{prefix}{}", self.path.display())
     }
+}
+
+/// File systems report a bad block or checksum with one of these codes.
+pub(crate) fn is_bad_block(error: &io::Error) -> bool {
+    use nix::libc::{EBADMSG, EIO, EUCLEAN};
+    matches!(error.raw_os_error(), Some(EIO | EBADMSG | EUCLEAN))
 }
 
 /// `None` if the file or directory does not exist.
@@ -255,6 +262,26 @@ impl File {
         }
     }
 
+    /// The same, with zeros in place of the blocks that the device cannot read. Checksums have to tell the rest.
+    pub(crate) fn read_around_errors(&self, offset: u64, length: usize) -> io::Result<Vec<u8>> {
+        let error = match self.read_at(offset, length) {
+            Err(error) if is_bad_block(&error) => error,
+            read => return read,
+        };
+        tracing::warn!(%error, offset, "skipping the unreadable blocks of a file");
+        let (end, mut bytes) = (self.len()?.min(offset.saturating_add(length as u64)), Vec::new());
+        while let Some(at) = Some(offset + bytes.len() as u64).filter(|at| *at < end) {
+            let length = (BLOCK_BYTES - at % BLOCK_BYTES).min(end - at) as usize;
+            let filled = bytes.len() + length;
+            match self.read_at(at, length) {
+                Err(error) if is_bad_block(&error) => {}
+                block => bytes.extend(block?),
+            }
+            bytes.resize(filled, 0);
+        }
+        Ok(bytes)
+    }
+
     pub(crate) fn read_all(&self) -> io::Result<Vec<u8>> {
         self.read_at(0, usize::MAX)
     }
@@ -263,6 +290,16 @@ impl File {
         match self {
             File::Real(file) => file.write_all_at(bytes, offset),
             File::Memory(mount, inode) => mount.write(inode, offset as usize, bytes),
+        }
+    }
+
+    pub(crate) fn set_len(&self, length: u64) -> io::Result<()> {
+        match self {
+            File::Real(file) => file.set_len(length),
+            File::Memory(_, inode) => {
+                inode.edit(|bytes| bytes.resize(length as usize, 0));
+                Ok(())
+            }
         }
     }
 

@@ -110,6 +110,11 @@ pub(crate) trait Disk: Send + 'static {
         std::future::ready(Ok(()))
     }
 
+    /// Whether the drain has met damage that stops no write, since the last [`Disk::settle`].
+    fn has_damage(&mut self) -> bool {
+        false
+    }
+
     /// Opens the files again, after they were replaced.
     fn reopen(&mut self) -> io::Result<()> {
         Err(io::ErrorKind::Unsupported.into())
@@ -329,6 +334,11 @@ impl LogStore {
     /// How the disk is doing; changes when it fails, fills up or has room again.
     pub(crate) fn health(&self) -> tokio::sync::watch::Receiver<StorageHealth> {
         self.0.writer.health()
+    }
+
+    /// Returns when the store has met damage in entries that it no longer needs.
+    pub(crate) async fn meets_damage(&self) {
+        self.0.writer.damage.notified().await;
     }
 
     /// Declares the replica broken: nothing is written any more.

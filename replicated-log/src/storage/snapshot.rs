@@ -259,6 +259,11 @@ impl SnapshotStore {
         self.current.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
+    /// The size of the current one. A file that cannot be examined counts as empty, and so is soon replaced.
+    pub(crate) fn current_bytes(&self) -> u64 {
+        self.current().and_then(|(_, image)| image.len().ok()).unwrap_or(0)
+    }
+
     /// Starts a new image; it counts only after [`SnapshotStore::keep`].
     pub(crate) fn create(&self) -> io::Result<ImageWriter> {
         if self.place.mount().is_some_and(|mount| mount.is_full()) {

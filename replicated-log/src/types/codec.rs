@@ -80,6 +80,11 @@ fn length(count: usize) -> u32 {
     u32::try_from(count).expect("the batcher bounds commands and their number far below 2^32")
 }
 
+/// The index of the entry that begins with these bytes.
+pub(crate) fn index_of(entry: &[u8]) -> Option<u64> {
+    entry.get(size_of::<u64>()..)?.try_get_u64_le().ok()
+}
+
 /// Reads an entry; its commands share the memory of `input`.
 pub(crate) fn decode_entry(mut input: Bytes) -> Result<Entry, CodecError> {
     let total = input.len();

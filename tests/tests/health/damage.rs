@@ -79,6 +79,16 @@ fn flip(cluster: &Cluster, index: usize, directory: &str, number: u8) -> Result<
     Ok(())
 }
 
+/// Zeroes every block of sled's file that has the beginning of a value.
+fn zero_blocks(cluster: &Cluster, index: usize, number: u8) -> Result<()> {
+    let (marker, path) = (&value(number)[..11], data(cluster, index).join("log/db"));
+    let (content, file) = (fs::read(&path)?, fs::File::options().write(true).open(path)?);
+    let places = Vec::from_iter((0..content.len()).filter(|at| content[*at..].starts_with(marker)));
+    ensure!(!places.is_empty(), "value {number} is not in sled");
+    let zero = |at: &usize| file.write_all_at(&[0; PAGE], (at - at % PAGE) as u64);
+    Ok(places.iter().try_for_each(zero)?)
+}
+
 /// Flips a bit of `marker`, which starts with `<`, wherever the first master has it in memory.
 fn flip_in_memory(cluster: &mut Cluster, marker: &[u8]) -> Result<()> {
     let master = &mut cluster.masters[0];
@@ -429,5 +439,41 @@ fn the_state_before_an_entry_that_crashes_the_masters_is_restored() -> Result<()
     restore(&mut cluster)?;
     serves(&cluster, 0, fatal)?;
     ensure!(session(&cluster, 0)?.stat(&format!("/{fatal}"))?.is_none());
+    cluster.passed()
+}
+
+#[test]
+fn a_zeroed_block_in_another_entry_on_each_master_loses_nothing() -> Result<()> {
+    let mut cluster = filled(3, &[])?;
+    // The damage then lies before the last term.
+    let leader = cluster.wait_for_leader()?;
+    cluster.masters[leader].kill9()?;
+    write(&cluster, (leader + 1) % 3, VALUES..VALUES + 1)?;
+    cluster.masters[leader].start()?;
+    serves(&cluster, leader, VALUES + 1)?;
+    cluster.masters.iter_mut().try_for_each(|master| master.kill9())?;
+    for (index, number) in [5, 25, 45].into_iter().enumerate() {
+        zero_blocks(&cluster, index, number)?;
+    }
+    cluster.masters.iter_mut().try_for_each(|master| master.start())?;
+    (0..3).try_for_each(|index| serves(&cluster, index, VALUES + 1))?;
+    cluster.passed()
+}
+
+#[test]
+fn the_purge_of_a_damaged_entry_does_not_stop_the_master() -> Result<()> {
+    let mut cluster = filled(1, &[])?;
+    let (pid, mut session) = (cluster.masters[0].pid(), session(&cluster, 0)?);
+    let mut overwrite = |megabytes| (0..10 * megabytes).try_for_each(|_| session.set("/79", &[7; 100_000]).map(drop));
+    // More than sled's cache, and less than the log keeps.
+    overwrite(12)?;
+    zero_blocks(&cluster, 0, 5)?;
+    overwrite(20)?;
+    serves(&cluster, 0, VALUES - 1)?;
+    wait_until("the log is rewritten", PATIENCE, || {
+        Ok(cluster.masters[0].log_text().contains("repaired=1"))
+    })?;
+    ensure!(cluster.masters[0].is_running() && cluster.masters[0].pid() == pid);
+    run(&cluster, "mesoraft members scrub", true, "node 1: no damage")?;
     cluster.passed()
 }

@@ -30,7 +30,8 @@ pub struct Batch {
 impl Batch {
     /// The bytes for the log, after `header`.
     pub fn encode_behind(&self, header: &[u8]) -> Bytes {
-        crate::encode(self, header.to_vec()).into()
+        // The log keeps it in memory, also any spare capacity.
+        Bytes::copy_from_slice(&crate::encode(self, header.to_vec()))
     }
 
     /// Decodes what follows the header.

@@ -149,9 +149,7 @@ impl Checkpoint {
             self.mirror.write(*offset, segment)?;
         }
         let scratch = &self.mirror.scratch;
-        if let File::Real(copy) = scratch.open_or_create(TREES_FILE)? {
-            copy.set_len(self.length)?;
-        }
+        scratch.open_or_create(TREES_FILE)?.set_len(self.length)?;
         for (name, content) in &self.copies {
             scratch.open_or_create(name)?.write_at(0, content)?;
         }

@@ -8,18 +8,26 @@
 //! All integers are little-endian. A checksum covers each entry, because a store that hands back a damaged entry must
 //! stop the replica and not mislead it.
 
+use std::ops::Range;
+
 use bytes::{Buf, BufMut, Bytes};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use crate::types::codec::{CodecError, decode_entry, encode_entry};
+use crate::types::codec::{CodecError, decode_entry, encode_entry, index_of};
 use crate::types::type_config::{Entry, payload_bytes};
 
 /// Version of the records below.
 const RECORD_VERSION: u8 = 2;
 
+/// Entries of one record at most, so that purge and truncation work on small pieces.
+pub(super) const RECORD_ENTRIES_MAX: usize = 4096;
+
 /// Bytes in front of each part of a record.
 pub(super) const PART_HEADER_BYTES: usize = 3;
+
+/// A part without content, which belongs to no record.
+pub(super) const EMPTY_PART: [u8; PART_HEADER_BYTES] = [RECORD_VERSION, 0, 0];
 
 /// Bytes of each entry that are not its commands, generously.
 const ENTRY_OVERHEAD_BYTES: usize = 64;
@@ -97,17 +105,33 @@ pub(super) fn decode_record(mut record: Bytes) -> Result<Vec<Entry>, RecordError
 }
 
 /// The entries of a damaged record whose own checksums and indexes are right.
-pub(super) fn readable_entries(record: Bytes, first_index: u64) -> Vec<Entry> {
-    let (mut entries, mut rest, mut index) = (Vec::new(), record.get(5..).unwrap_or_default(), first_index);
-    while let (Ok(length), Ok(checksum)) = (rest.try_get_u32_le(), rest.try_get_u32_le())
-        && let Some(entry) = rest.split_off(..length as usize)
-    {
-        let entry = Some(entry).filter(|entry| crc32fast::hash(entry) == checksum);
-        let entry = entry.and_then(|entry| decode_entry(record.slice_ref(entry)).ok());
-        entries.extend(entry.filter(|entry| entry.log_id.index == index));
-        index += 1;
+///
+/// Behind a damaged length, the next entry has to be searched for. A user's value can look like one, so it counts only if
+/// `is_genuine`.
+pub(super) fn readable_entries(record: &Bytes, first_index: u64, is_genuine: impl Fn(&Entry) -> bool) -> Vec<Entry> {
+    let entry_at = |offset: usize, indexes: Range<u64>| {
+        let mut rest = record.get(offset..)?;
+        let (length, checksum) = (rest.try_get_u32_le().ok()? as usize, rest.try_get_u32_le().ok()?);
+        let bytes = rest.get(..length)?;
+        let is_intact = indexes.contains(&index_of(bytes)?) && crc32fast::hash(bytes) == checksum;
+        let entry = decode_entry(record.slice_ref(is_intact.then_some(bytes)?)).ok()?;
+        Some((entry, offset + 8 + length))
+    };
+    let (mut entries, mut offset, mut index) = (Vec::new(), 5, first_index);
+    loop {
+        let later = index + 1..first_index + RECORD_ENTRIES_MAX as u64;
+        let search =
+            || (offset..record.len()).find_map(|at| entry_at(at, later.clone()).filter(|it| is_genuine(&it.0)));
+        let next = || {
+            let length = record.get(offset..)?.try_get_u32_le().ok()?;
+            entry_at(offset + 8 + length as usize, index + 1..index + 2)
+        };
+        let Some((entry, end)) = entry_at(offset, index..index + 1).or_else(next).or_else(search) else {
+            return entries;
+        };
+        (offset, index) = (end, entry.log_id.index + 1);
+        entries.push(entry);
     }
-    entries
 }
 
 /// The bytes with their length in front.

@@ -51,7 +51,15 @@ impl<T: Trees> Disk for LogDisk<T> {
     fn write_in_place(&mut self, changes: &[Change]) -> io::Result<bool> {
         // A simulated disk that is full takes nothing, so that the fault has an exact start.
         let is_full = self.location.directory.mount().is_some_and(|mount| mount.is_full());
-        Ok(!is_full && self.journal.append(changes)?)
+        let later_purge = |change: &Change| match change {
+            Change::Purge(upto) if self.journal.is_drained_beyond(*upto) => Some(*upto),
+            _ => None,
+        };
+        let purge = changes.iter().filter_map(later_purge).max();
+        let others = purge.map(|_| Vec::from_iter(changes.iter().filter(|it| later_purge(it).is_none()).cloned()));
+        let is_written = !is_full && self.journal.append(others.as_deref().unwrap_or(changes))?;
+        self.drain.purge = self.drain.purge.max(purge.filter(|_| is_written));
+        Ok(is_written)
     }
 
     async fn sync(&mut self) -> io::Result<()> {
@@ -75,7 +83,13 @@ impl<T: Trees> Disk for LogDisk<T> {
 
     async fn settle(&mut self) -> io::Result<()> {
         self.drain.interrupt().await?;
+        // The scrub that follows finds it, unless it was transient.
+        self.layout().trees.forget_damage();
         self.layout().trees.sync()
+    }
+
+    fn has_damage(&mut self) -> bool {
+        self.drain.layout().is_some_and(|layout| layout.trees.has_damage())
     }
 
     fn reopen(&mut self) -> io::Result<()> {
@@ -120,7 +134,8 @@ impl<T: Trees> LogDisk<T> {
                 rewrite_tail(&directory.open_or_create(TREES_FILE)?)?;
             }
             directory.sync_everything()?;
-            let (layout, recovered) = load(trees, directory, backlog)?;
+            let (mut layout, recovered) = load(trees, directory, backlog)?;
+            layout.trees.update_copies()?;
             mark.note_durably(layout.writes)?;
             journal.begin_anew(&layout);
             if let Some(mount) = directory.mount().filter(|_| torn) {

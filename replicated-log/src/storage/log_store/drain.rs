@@ -2,7 +2,7 @@
 //!
 //! The writer lends the layout to another thread, which works in steps of about one sync. In this order, a step
 //!
-//! 1. removes purged values, if their removal has fallen behind the appends;
+//! 1. records a purge, or removes purged values if their removal has fallen behind the appends;
 //! 2. moves entries of the journal's sealed half. The last step numbers the write and syncs, which frees the half;
 //! 3. removes purged values;
 //! 4. moves overflow (`layout/upkeep.rs`).
@@ -17,12 +17,10 @@ use std::time::{Duration, Instant};
 
 use futures_util::future::BoxFuture;
 
-use super::journal::Sealed;
-use super::layout::{Layout, TREES_FILE, Trees, record_length};
+use super::journal::{Backlog, Sealed};
+use super::layout::{Layout, STEP_BYTES, TREES_FILE, Trees, record_length};
 use crate::storage::directory::Directory;
-
-/// Bytes of entries in one step, unless a single entry has more.
-const STEP_BYTES: usize = 64 << 10;
+use crate::types::type_config::LogId;
 
 /// For how long a closing store moves overflow. The next start continues.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -57,8 +55,8 @@ impl Location {
     }
 }
 
-/// The layout, and whether the disk had space for the work.
-type Returned<T> = (Layout<T>, io::Result<bool>);
+/// The layout, a purge that is still due, and whether the disk had space for the work.
+type Returned<T> = (Layout<T>, Option<LogId>, io::Result<bool>);
 
 /// Holds the layout, or the work to which it is lent.
 pub(super) struct Drain<T> {
@@ -67,6 +65,8 @@ pub(super) struct Drain<T> {
     is_interrupted: Arc<AtomicBool>,
     /// The last step found the disk full; the next write that succeeds resets this.
     pub(super) lacks_space: bool,
+    /// A purge that sled has not been told of. No promise rests on it, so no write waits for it.
+    pub(super) purge: Option<LogId>,
     sealed: Sealed,
     location: Location,
 }
@@ -78,6 +78,7 @@ impl<T: Trees> Drain<T> {
             lent: None,
             is_interrupted: Arc::default(),
             lacks_space: false,
+            purge: None,
             sealed,
             location,
         }
@@ -95,7 +96,8 @@ impl<T: Trees> Drain<T> {
 
     /// Starts the work that is due, and returns when it pauses; never, if there is none. Cancelling this does not stop the work.
     pub(super) async fn run(&mut self) -> io::Result<()> {
-        let is_due = |layout: &mut Layout<T>| !self.lacks_space && has_work(layout, &self.sealed);
+        let is_due =
+            |layout: &mut Layout<T>| !self.lacks_space && (self.purge.is_some() || has_work(layout, &self.sealed));
         if let Some(layout) = self.layout.take_if(is_due) {
             self.lend(layout);
         }
@@ -109,16 +111,17 @@ impl<T: Trees> Drain<T> {
         self.is_interrupted.store(false, Ordering::Relaxed);
         let (is_interrupted, sealed) = (Arc::clone(&self.is_interrupted), self.sealed.clone());
         let (location, directory) = (self.location.clone(), self.location.directory.clone());
+        let mut purge = self.purge.take();
         let work = move |directory: &Directory| {
             // At least one step, so that constant interruptions cannot starve the drain. Each simulated step takes its own time.
             let is_over = || directory.mount().is_some() || is_interrupted.load(Ordering::Relaxed);
             let had_space = loop {
-                match step(&mut layout, &sealed, &location) {
+                match step(&mut layout, &mut purge, &sealed, &location) {
                     Ok(true) if !is_over() && has_work(&layout, &sealed) => {}
                     last => break last,
                 }
             };
-            Ok((layout, had_space))
+            Ok((layout, purge, had_space))
         };
         self.lent = Some(Box::pin(async move { directory.unblock(work).await }));
     }
@@ -133,8 +136,8 @@ impl<T: Trees> Drain<T> {
         let Some(lent) = &mut self.lent else { return Ok(()) };
         let returned = lent.await;
         self.lent = None;
-        let (layout, had_space) = returned?;
-        self.layout = Some(layout);
+        let (layout, purge, had_space) = returned?;
+        (self.layout, self.purge) = (Some(layout), self.purge.max(purge));
         self.lacks_space = !had_space?;
         Ok(())
     }
@@ -144,6 +147,7 @@ impl<T: Trees> Drain<T> {
         let began = Instant::now();
         let Some(layout) = &mut self.layout else { return Ok(()) };
         while self.location.has_space()? {
+            self.purge.take().map_or(Ok(()), |upto| layout.purge(upto))?;
             if !layout.has_overflow() {
                 return layout.close_files();
             }
@@ -160,7 +164,8 @@ impl<T: Trees> Drain<T> {
     #[cfg(test)]
     pub(super) fn step(&mut self) -> io::Result<bool> {
         let layout = self.layout.as_mut().unwrap();
-        Ok(has_work(layout, &self.sealed) && step(layout, &self.sealed, &self.location)?)
+        let is_due = self.purge.is_some() || has_work(layout, &self.sealed);
+        Ok(is_due && step(layout, &mut self.purge, &self.sealed, &self.location)?)
     }
 }
 
@@ -169,12 +174,19 @@ fn has_work(layout: &Layout<impl Trees>, sealed: &Sealed) -> bool {
 }
 
 /// Says whether the disk had space for it.
-fn step(layout: &mut Layout<impl Trees>, sealed: &Sealed, location: &Location) -> io::Result<bool> {
+fn step(
+    layout: &mut Layout<impl Trees>,
+    purge: &mut Option<LogId>,
+    sealed: &Sealed,
+    location: &Location,
+) -> io::Result<bool> {
     if !location.has_space()? {
         return Ok(false);
     }
     let is_sealed = sealed.lock().is_some();
-    if is_sealed && !layout.is_removal_due() {
+    if let Some(upto) = purge.take() {
+        layout.purge(upto)?;
+    } else if is_sealed && !layout.is_removal_due() {
         drain_sealed(layout, sealed)?;
     } else if layout.has_garbage() {
         layout.remove_garbage()?;
@@ -185,6 +197,12 @@ fn step(layout: &mut Layout<impl Trees>, sealed: &Sealed, location: &Location) -
 }
 
 fn drain_sealed(layout: &mut Layout<impl Trees>, sealed: &Sealed) -> io::Result<()> {
+    let is_new = |backlog: &mut Backlog| !std::mem::replace(&mut backlog.is_reserved, true);
+    let unreserved = sealed
+        .lock()
+        .as_mut()
+        .and_then(|it| is_new(it).then(|| it.entries.clone()));
+    layout.reserve_for(&unreserved.unwrap_or_default())?;
     let entries = sealed.lock().as_mut().filter(|it| !it.entries.is_empty()).map(|it| {
         let count = record_length(&it.entries, STEP_BYTES);
         Vec::from_iter(it.entries.drain(..count))

@@ -54,6 +54,8 @@ pub(super) struct Backlog {
     pub(super) has_gap: bool,
     /// Whether an unreadable record follows the last one.
     pub(super) is_torn: bool,
+    /// Whether the drain has reserved the keys of its entries.
+    pub(super) is_reserved: bool,
 }
 
 impl Backlog {
@@ -79,6 +81,23 @@ impl Backlog {
             Some((after + backlog.writes, backlog))
         });
         chains.max_by_key(|(number, backlog)| (*number, backlog.writes))
+    }
+
+    /// The writes from the first readable one beyond `after` on, and the number of the last. A user's value can look like a
+    /// record, so the first must have an entry that `is_genuine`.
+    pub(super) fn behind_gap(file: &[u8], after: u64, is_genuine: impl Fn(&Entry) -> bool) -> Option<(u64, Self)> {
+        let record_at = |offset: usize| {
+            let ((number, _, entries), ..) = decode(frames(&file[offset..]).next()?)?;
+            (number > after && decode_record(entries).ok()?.iter().any(&is_genuine)).then_some((number, offset))
+        };
+        let (number, offset) = (0..file.len()).filter_map(record_at).min()?;
+        let (first, second) = file.split_at(file.len().min(HALF_BYTES));
+        let (rest, other) = match offset.checked_sub(HALF_BYTES) {
+            None => (&first[offset..], second),
+            Some(offset) => (&second[offset..], first),
+        };
+        let later = Self::follow(frames(rest).chain(frames(other)), number - 1).ok()?;
+        (later.writes > 0).then_some((number - 1 + later.writes, later))
     }
 
     fn follow<'a>(records: impl Iterator<Item = &'a [u8]>, after: u64) -> Result<Self, OpenError> {
@@ -174,6 +193,8 @@ pub(super) struct Journal {
     backlog: Backlog,
     sealed: Sealed,
     tip: Tip,
+    /// The last entry before the sealed half, and before the current one.
+    before_halves: [Option<LogId>; 2],
 }
 
 impl Journal {
@@ -189,6 +210,7 @@ impl Journal {
             backlog: Backlog::default(),
             sealed: Sealed::default(),
             tip: Tip::default(),
+            before_halves: [None; 2],
         })
     }
 
@@ -206,6 +228,11 @@ impl Journal {
     /// Number of the log's last write.
     pub(super) fn last_write(&self) -> u64 {
         self.tip.number
+    }
+
+    /// Whether sled has a later entry than this one.
+    pub(super) fn is_drained_beyond(&self, id: LogId) -> bool {
+        self.before_halves[0].is_some_and(|last| last.index > id.index)
     }
 
     pub(super) fn sealed(&self) -> Sealed {
@@ -256,6 +283,7 @@ impl Journal {
         }
         *sealed = Some(std::mem::take(&mut self.backlog));
         self.start = HALF_BYTES - self.start;
+        self.before_halves = [self.before_halves[1], self.tip.last];
         true
     }
 
@@ -273,7 +301,7 @@ impl Journal {
 
     /// sled has made durable what it was handed.
     pub(super) fn begin_anew(&mut self, layout: &Layout<impl Trees>) {
-        (self.start, self.offset) = (0, Some(0));
+        (self.start, self.offset, self.before_halves) = (0, Some(0), [layout.last(); 2]);
         self.tip = Tip {
             number: layout.writes,
             vote: layout.vote,

@@ -9,6 +9,9 @@
 pub(super) const LOG_TREE: &str = "log";
 /// Tree of everything else.
 pub(super) const META_TREE: &str = "meta";
+/// Tree with a second copy of the values that rarely change. sled may have `meta` in only one block, and a salvage needs them.
+pub(super) const COPIES_TREE: &str = "copies";
+pub(super) const COPIED: [&str; 4] = [FORMAT, NODE, CLUSTER, TERM_ENDS];
 
 /// One of the [`FORMATS`].
 pub(super) const FORMAT: &str = "format";
@@ -26,6 +29,11 @@ pub(super) const TERM_ENDS: &str = "term_ends";
 pub(super) const PURGED: &str = "purged";
 /// Number of writes so far, u64 (see `mark.rs`), and the id of the last entry, which the data of releases up to 0.4.0 lacks.
 pub(super) const WRITES: &str = "writes";
+
+pub(super) fn is_of_meta(key: &[u8]) -> bool {
+    let all = [FORMAT, NODE, CLUSTER, VOTE, COMMITTED, TERM_ENDS, PURGED, WRITES];
+    all.iter().any(|it| it.as_bytes() == key)
+}
 
 /// The version of keys and records that is written. The byte has no checksum, so all versions differ in more than one bit.
 pub(crate) const CURRENT_FORMAT: u8 = 8;

@@ -161,7 +161,7 @@ impl LargeValues {
         let read = |place: Place| {
             self.directory
                 .open(&place.file_name())?
-                .read_at(place.offset, place.length as usize)
+                .read_around_errors(place.offset, place.length as usize)
         };
         Place::parse(stored).map_or_else(|| stored.clone(), |place| read(place).unwrap_or_default().into())
     }

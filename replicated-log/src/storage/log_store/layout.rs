@@ -23,7 +23,10 @@ pub(super) use self::loading::{
     check_identity, is_outdated, last_write, load, membership, read_meta, read_record, stored_identity, term_ends,
 };
 use self::upkeep::Move;
-use super::codec::{PART_HEADER_BYTES, RecordError, encode_record, encode_value, entry_bytes, split_record};
+pub(super) use self::upkeep::STEP_BYTES;
+use super::codec::{
+    PART_HEADER_BYTES, RECORD_ENTRIES_MAX, RecordError, encode_record, encode_value, entry_bytes, split_record,
+};
 use super::keys::LogKey;
 use super::large::{LargeValues, Place};
 use super::{Change, keys};
@@ -45,15 +48,8 @@ pub(super) const COMMAND_BYTES_MAX: usize = 256 << 10;
 /// About what sled takes with one sync. No write waits for it to take more.
 pub(super) const SLED_BYTES_MAX: usize = 48 << 10;
 
-/// Entries of one record at most, so that purge and truncation work on small pieces.
-const RECORD_ENTRIES_MAX: usize = 4096;
-
 /// Ends of terms that are stored, so that they fit into one value.
 const TERM_ENDS_MAX: usize = 256;
-
-/// Values of purged records removed with one write, or twice as many as it appends; a record goes as a whole. A purge covers tens of
-/// thousands, and removing them in one go would keep the next append waiting for long enough to make followers doubt the leader.
-const VALUES_REMOVED_PER_WRITE: usize = 4;
 
 /// Two ordered maps of bytes to bytes. Changes are seen at once by the process that makes them, and survive it in their
 /// order, each as a whole or not at all.
@@ -65,6 +61,13 @@ pub(crate) trait Trees: Sized + Send + 'static {
     fn is_torn(&self) -> bool {
         false
     }
+
+    /// Whether a change has met a damaged page.
+    fn has_damage(&self) -> bool {
+        false
+    }
+
+    fn forget_damage(&mut self) {}
 
     /// Whatever was written before this survives the loss of power.
     fn sync(&mut self) -> io::Result<()>;
@@ -85,6 +88,11 @@ pub(crate) trait Trees: Sized + Send + 'static {
 
     /// Sets keys beside the log in one atomic step.
     fn set_meta(&mut self, values: Vec<(&'static str, Vec<u8>)>) -> io::Result<()>;
+
+    /// Brings the [second copies](keys::COPIED) up to date, if there are any.
+    fn update_copies(&mut self) -> io::Result<()> {
+        Ok(())
+    }
 
     /// A value beside the log.
     fn meta_value(&self, key: &str) -> io::Result<Option<Bytes>>;
@@ -128,6 +136,8 @@ pub(super) struct Layout<T> {
     moving: Option<Move>,
     /// Parts that belong to no record any more. They are removed in the background.
     leftovers: BTreeSet<LogKey>,
+    /// Empty parts that entries of the journal are about to replace (`upkeep`).
+    reserved: BTreeSet<LogKey>,
     /// Values to remove before more are drained, so that the trees shrink also under load.
     removals_due: usize,
     /// Whether there are values that this version would have split.
@@ -138,13 +148,13 @@ impl<T: Trees> Layout<T> {
     /// Applies changes in order and numbers the write.
     pub(super) fn write(&mut self, changes: &[Change]) -> io::Result<()> {
         let mut appended: Vec<Entry> = Vec::new();
-        let mut values = 0;
+        self.leftovers.append(&mut self.reserved);
         for change in changes {
             if let Change::Append(entries) = change {
                 appended.extend(entries.iter().cloned());
                 continue;
             }
-            values += self.append(&std::mem::take(&mut appended))?;
+            self.append(&std::mem::take(&mut appended))?;
             match change {
                 Change::Append(_) => {}
                 Change::Vote(vote) => {
@@ -157,8 +167,7 @@ impl<T: Trees> Layout<T> {
                 Change::Cluster(cluster) => self.put(keys::CLUSTER, cluster)?,
             }
         }
-        values += self.append(&appended)?;
-        self.remove_purged(VALUES_REMOVED_PER_WRITE.max(2 * values))?;
+        self.append(&appended)?;
         self.writes += 1;
         self.put(keys::WRITES, &(self.writes, self.last()))
     }
@@ -194,12 +203,10 @@ impl<T: Trees> Layout<T> {
     }
 
     fn change_log(&mut self, key: LogKey, value: Option<Vec<u8>>) -> io::Result<()> {
+        let former = self.trees.change_log(key, value)?;
         self.leftovers.remove(&key);
-        if let Some(place) = self
-            .trees
-            .change_log(key, value)?
-            .and_then(|former| Place::parse(&former))
-        {
+        self.reserved.remove(&key);
+        if let Some(place) = former.and_then(|former| Place::parse(&former)) {
             self.large.forget(place);
         }
         Ok(())
@@ -211,15 +218,14 @@ impl<T: Trees> Layout<T> {
     }
 
     /// Appends for a write that waits.
-    fn append(&mut self, entries: &[Entry]) -> io::Result<usize> {
+    fn append(&mut self, entries: &[Entry]) -> io::Result<()> {
         let ordinary = entries.iter().filter(|entry| !is_large(entry));
         let fits = ordinary.map(entry_bytes).sum::<usize>() <= SLED_BYTES_MAX;
         let packing = if fits { Packing::InParts } else { Packing::Whole };
         self.append_packed(entries, packing)
     }
 
-    /// Writes the entries as records and says how many values they take.
-    fn append_packed(&mut self, entries: &[Entry], packing: Packing) -> io::Result<usize> {
+    fn append_packed(&mut self, entries: &[Entry], packing: Packing) -> io::Result<()> {
         self.remove_replaced()?;
         let mut values = Vec::new();
         for mut run in entries.chunk_by(|one, next| is_large(one) == is_large(next)) {
@@ -232,7 +238,7 @@ impl<T: Trees> Layout<T> {
         self.put_values(values)
     }
 
-    fn put_values(&mut self, mut values: Vec<(LogKey, Vec<u8>)>) -> io::Result<usize> {
+    fn put_values(&mut self, mut values: Vec<(LogKey, Vec<u8>)>) -> io::Result<()> {
         if !Bug::LargeRecordsApart.is_injected() {
             let values = values.iter_mut().map(|(_, value)| value);
             self.large
@@ -245,7 +251,7 @@ impl<T: Trees> Layout<T> {
         if self.has_garbage() {
             self.removals_due += 2 * count;
         }
-        Ok(count)
+        Ok(())
     }
 
     /// Adds the values of one record, in the order in which they have to be written. It has as many of these entries as fit into one
@@ -282,10 +288,9 @@ impl<T: Trees> Layout<T> {
 
     fn remove_record(&mut self, first_index: u64) -> io::Result<()> {
         let parts = self.forget_record(first_index);
-        self.change_log(keys::log_key(first_index, 0), None)?;
         self.leftovers
-            .extend((1..parts).map(|part| keys::log_key(first_index, part)));
-        Ok(())
+            .extend((0..parts).map(|part| keys::log_key(first_index, part)));
+        self.change_log(keys::log_key(first_index, 0), None)
     }
 
     /// Returns the number of its parts, also of those that a move has written.
@@ -330,10 +335,13 @@ impl<T: Trees> Layout<T> {
 
     /// The purged id first, then whole records: the record that `upto` lies in stays until it is covered as a whole.
     ///
-    /// A crash in between leaves records that nobody looks at; the writes after the next start remove them.
-    fn purge(&mut self, upto: LogId) -> io::Result<()> {
+    /// A crash in between leaves records that nobody looks at; the drain removes them after the next start.
+    pub(super) fn purge(&mut self, upto: LogId) -> io::Result<()> {
+        if Some(upto.index) < self.purged_upto {
+            return Ok(());
+        }
         self.put(keys::PURGED, &Some(upto))?;
-        self.purged_upto = self.purged_upto.max(Some(upto.index));
+        self.purged_upto = Some(upto.index);
         self.term_ends.retain(|_, end| end.index > upto.index);
         self.remove_replaced()
     }
@@ -346,26 +354,15 @@ impl<T: Trees> Layout<T> {
 
     /// Also precedes each append, since a crash may have cut it short.
     fn remove_replaced(&mut self) -> io::Result<()> {
-        match self.is_replaced() {
-            true => self.remove_purged(usize::MAX),
-            false => Ok(()),
-        }
-    }
-
-    /// Begins no further record once so many values are removed.
-    fn remove_purged(&mut self, mut values: usize) -> io::Result<()> {
-        while values > 0
-            && let Some((first_index, record)) = self.first_if_purged()
-        {
+        while let Some(first_index) = self.first_if_purged().filter(|_| self.is_replaced()) {
             self.remove_record(first_index)?;
-            values = values.saturating_sub(record.parts.into());
         }
         Ok(())
     }
 
-    fn first_if_purged(&self) -> Option<(u64, Record)> {
-        let (&first_index, &record) = self.records.first_key_value()?;
-        (Some(record.last.index) <= self.purged_upto).then_some((first_index, record))
+    fn first_if_purged(&self) -> Option<u64> {
+        let (&first_index, record) = self.records.first_key_value()?;
+        (Some(record.last.index) <= self.purged_upto).then_some(first_index)
     }
 }
 

@@ -3,12 +3,12 @@
 //! kernel may have dropped the very pages it failed to write.
 
 use std::io;
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use planted::Bug;
 use seams::Peek;
-use tokio::sync::{mpsc, oneshot, watch};
+use tokio::sync::{Notify, mpsc, oneshot, watch};
 use tokio::time::Instant;
 
 #[cfg(test)]
@@ -88,6 +88,7 @@ pub(super) struct Writer {
     health: watch::Sender<StorageHealth>,
     sync_times: SyncTimes,
     progress: watch::Sender<Progress>,
+    pub(super) damage: Arc<Notify>,
     #[cfg(test)]
     delay: Option<Delay>,
 }
@@ -118,7 +119,9 @@ impl Writer {
         let (end, ended) = watch::channel(false);
         let sync_times = SyncTimes::default();
         let progress = watch::Sender::default();
+        let damage = Arc::<Notify>::default();
         let work = WriterLoop {
+            damage: Arc::clone(&damage),
             progress: progress.clone(),
             disk,
             queue,
@@ -133,6 +136,7 @@ impl Writer {
             health,
             sync_times,
             progress,
+            damage,
             #[cfg(test)]
             delay: None,
         };
@@ -221,6 +225,7 @@ struct WriterLoop<D> {
     health: watch::Sender<StorageHealth>,
     sync_times: SyncTimes,
     progress: watch::Sender<Progress>,
+    damage: Arc<Notify>,
     space_checked: Option<Instant>,
 }
 
@@ -267,6 +272,9 @@ impl<D: Disk> WriterLoop<D> {
     /// Lets the disk drain until there is a job.
     async fn next_job(&mut self) -> Option<Queued> {
         while !self.has_failed() {
+            if self.disk.has_damage() {
+                self.damage.notify_one();
+            }
             tokio::select! {
                 // The drain first, so that it starts also while jobs are always waiting.
                 biased;
@@ -371,7 +379,6 @@ impl<D: Disk> WriterLoop<D> {
 #[cfg(test)]
 mod tests {
     use seams::PeekAndUpdate;
-    use std::sync::Arc;
     use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
     use super::*;

@@ -13,6 +13,7 @@ use super::super::keys::{CURRENT_FORMAT, FORMATS, LogKey};
 use super::super::large::{LargeValues, Place};
 use super::super::{NodeRecord, Recovered, keys};
 use super::{Layout, Record, Trees, VALUE_BYTES_MAX, ends_of_terms, is_large, record_error};
+use crate::storage::directory::is_bad_block;
 use crate::types::type_config::{Entry, LogId, Membership};
 
 /// Why the store cannot be used.
@@ -55,14 +56,12 @@ impl From<OpenError> for io::Error {
 }
 
 impl OpenError {
-    /// Whether stored data is wrong or unreadable. File systems report a bad block or checksum with one of these codes.
+    /// Whether stored data is wrong or unreadable.
     pub(crate) fn is_damage(&self) -> bool {
-        use nix::libc::{EBADMSG, EIO, EUCLEAN};
         match self {
             OpenError::Damaged(_) => true,
             OpenError::Io(error) => {
-                matches!(error.kind(), io::ErrorKind::InvalidData | io::ErrorKind::UnexpectedEof)
-                    || matches!(error.raw_os_error(), Some(EIO | EBADMSG | EUCLEAN))
+                matches!(error.kind(), io::ErrorKind::InvalidData | io::ErrorKind::UnexpectedEof) || is_bad_block(error)
             }
             OpenError::Foreign { .. } | OpenError::Format { .. } | OpenError::Outdated(_) => false,
         }
@@ -190,6 +189,7 @@ pub(in super::super) fn load<T: Trees>(
         overflow,
         moving: None,
         leftovers: BTreeSet::from_iter(unfinished),
+        reserved: BTreeSet::new(),
         removals_due: 0,
         has_larger_values,
     };

@@ -236,6 +236,12 @@ impl MemoryStore {
         })?
     }
 
+    /// Whether the file of the log's trees has nothing readable beyond the first write.
+    pub fn is_log_cut_to_its_start(&self) -> bool {
+        let path = Path::new(LOG).join(TREES_FILE);
+        self.edit_file(&path, |bytes| super::trees::last_readable_write(bytes)) <= Some(1)
+    }
+
     /// The files that are not empty, as in a data directory.
     pub fn files(&self) -> Vec<PathBuf> {
         let contents = self.contents();

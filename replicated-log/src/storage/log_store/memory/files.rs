@@ -82,7 +82,7 @@ impl Inode {
     }
 
     /// Changes the content atomically and durably.
-    pub(super) fn edit<T>(&self, edit: impl FnOnce(&mut Vec<u8>) -> T) -> T {
+    pub(crate) fn edit<T>(&self, edit: impl FnOnce(&mut Vec<u8>) -> T) -> T {
         self.sync(false);
         edit(&mut self.content().bytes)
     }

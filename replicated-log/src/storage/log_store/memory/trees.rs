@@ -31,6 +31,18 @@ impl Step {
     }
 }
 
+/// The number of the last write before the first unreadable change.
+pub(super) fn last_readable_write(file: &[u8]) -> u64 {
+    let meta = frames(file)
+        .map_while(|bytes| decode_value::<Step>(bytes).ok())
+        .flat_map(|step| step.meta);
+    let writes = meta.filter(|(key, _)| key == keys::WRITES);
+    writes
+        .filter_map(|(_, value)| decode_value(&value).ok())
+        .last()
+        .unwrap_or(0)
+}
+
 /// How much of the file a start needs if this write was noted. The rest may count as torn, or also be in the journal.
 pub(super) fn needed_length(file: &[u8], journal: &[u8], noted: u64) -> usize {
     let (mut needed, mut end, mut previous) = (0, 0, 0);

@@ -39,6 +39,10 @@ fn write(disk: &mut SledDisk, changes: &[Change]) {
     disk.empty_journal().unwrap();
 }
 
+fn drain(disk: &mut SledDisk) {
+    while disk.drain.step().unwrap() {}
+}
+
 fn create(changes: &[Change]) -> TempDir {
     let directory = tempfile::tempdir().unwrap();
     let (mut disk, recovered) = open(directory.path(), &node()).unwrap();
@@ -93,6 +97,7 @@ fn a_store_written_in_any_steps_is_found_again() {
         &mut disk,
         &[Change::TruncateFrom(56), append(56..58), Change::Purge(log_id(54))],
     );
+    drain(&mut disk);
     drop(disk);
     let (_, recovered) = reopen(&directory);
     assert_eq!(
@@ -210,17 +215,20 @@ fn a_missing_record_is_refused() {
 }
 
 #[test]
-fn a_small_write_waits_for_the_removal_of_one_large_record_at_most() {
+fn no_write_waits_for_a_purge_of_entries_in_sled() {
     let large = |index| Change::Append(vec![entry(index, 30_000)]);
-    let directory = create(&[large(0), large(1), large(2), append(3..4), Change::Purge(log_id(2))]);
-    let (mut disk, recovered) = reopen(&directory);
-    assert_eq!(recovered.entries[0].log_id, log_id(1));
-    for (index, first) in [(4, 2), (5, 3)] {
-        write(&mut disk, &[append(index..index + 1)]);
-        let stored = disk.layout().trees.log.iter().keys();
-        let mut parts = stored.filter_map(|key| keys::parse_log_key(&key.unwrap()));
-        assert_eq!(parts.find(|(_, part)| *part == 0), Some((first, 0)));
-    }
+    let directory = create(&[large(0), large(1), large(2), append(3..4)]);
+    let (mut disk, _) = reopen(&directory);
+    let values = disk.layout().trees.log.len();
+    assert!(disk.write_in_place(&[Change::Purge(log_id(2)), append(4..5)]).unwrap());
+    disk.make_durable().unwrap();
+    assert_eq!(disk.layout().trees.log.len(), values);
+    drain(&mut disk);
+    assert_eq!(disk.layout().trees.log.len(), 1);
+    assert!(
+        !disk.write_in_place(&[Change::Purge(log_id(4))]).unwrap(),
+        "it replaces the log"
+    );
 }
 
 #[test]
@@ -239,6 +247,7 @@ fn a_gap_is_harmless_only_if_all_of_it_is_purged() {
     let (mut disk, recovered) = reopen(&directory);
     assert!(recovered.entries == Vec::from_iter((20..23).map(|index| entry(index, 10))));
     write(&mut disk, &[append(23..24)]);
+    drain(&mut disk);
     assert_eq!(disk.layout().trees.log.len(), 2, "the purged records are gone");
 }
 
@@ -267,6 +276,7 @@ fn a_log_that_starts_after_what_was_purged_is_refused() {
     let directory = create(&[append(0..5), append(5..9), Change::Purge(log_id(4))]);
     {
         let (mut disk, _) = reopen(&directory);
+        drain(&mut disk);
         let purged = encode_value(&Some(log_id(2))).unwrap();
         disk.layout().trees.meta.insert(keys::PURGED, purged).unwrap();
         disk.make_durable().unwrap();

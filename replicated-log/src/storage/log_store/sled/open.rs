@@ -17,7 +17,7 @@ const LOCK_PATIENCE: Duration = Duration::from_secs(10);
 /// Pause between two tries.
 const LOCK_POLL: Duration = Duration::from_millis(50);
 /// sled's page cache. Entries are served from our own memory, so this needs to hold the recent pages only.
-const CACHE_BYTES: u64 = 16 << 20;
+const CACHE_BYTES: u64 = 8 << 20;
 
 /// Opens or creates the store in `directory` for `node`. Blocks; call it off the runtime.
 pub(crate) fn open_or_upgrade(

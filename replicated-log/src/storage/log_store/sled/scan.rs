@@ -13,11 +13,12 @@ use std::io;
 
 use bytes::{Buf, Bytes};
 
+use super::super::codec::EMPTY_PART;
 use super::super::damage::damaged;
 use super::super::keys::{self, LogKey};
 use super::super::layout::{OpenError, TREES_FILE, Trees};
-use super::segments::{self, Found, Message, Segment, TAIL_SEGMENTS, kind, number, number_in_header};
-use crate::storage::directory::{Directory, if_present};
+use super::segments::{self, Found, Message, SEGMENT_BYTES, Segment, kind, number, number_in_header};
+use crate::storage::directory::{Directory, File, if_present};
 
 /// A damaged message is kept only if it is this long, and holds entries. A vote with a wrong key would leave an older one.
 const KEPT_BYTES_MIN: usize = 1 << 10;
@@ -27,8 +28,9 @@ type Values = BTreeMap<Vec<u8>, Bytes>;
 #[derive(Default)]
 struct Page {
     next: u64,
-    /// Of an index.
-    first_child: Option<u64>,
+    /// Of an index, each with its low key.
+    children: Vec<(u64, Vec<u8>)>,
+    low: Vec<u8>,
     prefix: Vec<u8>,
     values: Values,
 }
@@ -45,11 +47,12 @@ fn read_node(mut body: Bytes, page: &mut Page) -> Option<()> {
     let [_is_merging, prefix_length] = body.try_get_u16().ok()?.to_be_bytes();
     let (low, _high) = (bytes(body)?, bytes(body)?);
     (page.next, page.prefix) = (next, low.get(..prefix_length.into())?.to_vec());
+    page.low = low.to_vec();
     let is_index = body.try_get_u8().ok()? != 0;
     let keys: Vec<Bytes> = (0..number(body)?).map(|_| bytes(body)).collect::<Option<_>>()?;
     for key in keys {
         if is_index {
-            page.first_child.get_or_insert(number(body)?);
+            page.children.push((number(body)?, [&page.prefix[..], &key].concat()));
         } else {
             page.values.insert([&page.prefix[..], &key].concat(), bytes(body)?);
         }
@@ -62,8 +65,12 @@ fn read_node(mut body: Bytes, page: &mut Page) -> Option<()> {
 struct Replay {
     roots: BTreeMap<Bytes, u64>,
     pages: BTreeMap<u64, Page>,
-    /// The page of the tree `meta`, once an intact message has shown it.
-    meta_page: Option<u64>,
+    /// The low key of each page, from its own node or its parent's. Every prefix that the page has is a part of it.
+    lows: BTreeMap<u64, Vec<u8>>,
+    /// Links that wait for the low key of their page.
+    orphans: BTreeMap<u64, Vec<(Bytes, Bytes)>>,
+    /// The pages of the tree `meta` and of its copies, once an intact message has shown them.
+    meta_pages: BTreeSet<u64>,
     /// The keys of that tree that were found after the last hole.
     current: BTreeSet<Vec<u8>>,
     /// The last value of each key in an intact message, or else in a damaged one.
@@ -90,31 +97,64 @@ impl Replay {
         self.has_holes |= number_in_header(&segment.bytes).is_none();
     }
 
-    fn note(&mut self, key: &[u8], value: &Bytes, message: &Message) {
-        let is_of_log = keys::parse_log_key(key).is_some();
-        if message.is_intact || (is_of_log && !self.latest.contains_key(key)) {
+    fn note(&mut self, key: &[u8], value: &Bytes, is_intact: bool, page: u64) {
+        let is_missing = || self.latest.get(key).is_none_or(|known| *known == EMPTY_PART[..]);
+        if is_intact || (keys::parse_log_key(key).is_some() && is_missing()) {
             self.latest.insert(key.to_vec(), value.clone());
         }
-        if message.is_intact && [keys::VOTE, keys::WRITES].iter().any(|it| it.as_bytes() == key) {
-            self.meta_page = Some(message.page);
+        if is_intact && keys::is_of_meta(key) {
+            self.meta_pages.insert(page);
             self.current.insert(key.to_vec());
+        }
+    }
+
+    /// Notes a link by the length of the log's keys, because the node that has its prefix may be lost.
+    fn note_link(&mut self, suffix: Bytes, value: Bytes, is_intact: bool, page: u64) {
+        let missing = if keys::is_of_meta(&suffix) {
+            0
+        } else {
+            size_of::<LogKey>().saturating_sub(suffix.len())
+        };
+        let prefix = self.lows.get(&page).map_or(&[][..], Vec::as_slice).get(..missing);
+        match prefix.map(|prefix| [prefix, &suffix].concat()) {
+            Some(key) => self.note(&key, &value, is_intact, page),
+            None => self.orphans.entry(page).or_default().push((suffix, value)),
+        }
+    }
+
+    fn learn_low(&mut self, page: u64, low: &[u8]) {
+        self.lows.insert(page, low.to_vec());
+        for (suffix, value) in self.orphans.remove(&page).unwrap_or_default() {
+            // Later values may have been noted meanwhile.
+            self.note_link(suffix, value, false, page);
         }
     }
 
     /// `None` if a change is lost with the message.
     fn apply(&mut self, message: &Message) -> Option<()> {
         let (id, mut body) = (message.page, message.body.clone());
-        let is_of_log = matches!(message.kind, kind::NODE | kind::LINK) && Some(id) != self.meta_page;
+        let is_of_log = matches!(message.kind, kind::NODE | kind::LINK) && !self.meta_pages.contains(&id);
         let has_entries = is_of_log && body.len() >= KEPT_BYTES_MIN;
         (message.is_intact || has_entries || message.kind == kind::CAP).then_some(())?;
         match message.kind {
-            kind::FREE => drop(self.pages.remove(&id)),
+            kind::FREE => drop((
+                self.meta_pages.remove(&id),
+                self.pages.remove(&id),
+                self.lows.remove(&id),
+                self.orphans.remove(&id),
+            )),
             kind::NODE => {
                 let mut page = Page::default();
                 let read = read_node(body, &mut page);
                 page.values
                     .iter()
-                    .for_each(|(key, value)| self.note(key, value, message));
+                    .for_each(|(key, value)| self.note(key, value, message.is_intact, id));
+                if message.is_intact {
+                    self.learn_low(id, &page.low);
+                    page.children
+                        .iter()
+                        .for_each(|(child, low)| self.learn_low(*child, low));
+                }
                 read?;
                 self.pages.insert(id, page);
             }
@@ -130,7 +170,7 @@ impl Replay {
                     _ => return (body.len() <= 9).then_some(()),
                 };
                 body.is_empty().then_some(())?;
-                self.link(&key, value, message);
+                self.link(key, value, message);
             }
             _ => {}
         }
@@ -138,17 +178,17 @@ impl Replay {
         Some(())
     }
 
-    /// Without the node, the prefix is unknown. The last leaf has none, and in any other the key is then too short to count.
-    fn link(&mut self, key: &[u8], value: Option<Bytes>, message: &Message) {
-        let page = self.pages.get_mut(&message.page);
-        let key = [page.as_ref().map_or(&[][..], |page| &page.prefix), key].concat();
-        match (page, &value) {
-            (Some(page), Some(value)) => drop(page.values.insert(key.clone(), value.clone())),
-            (Some(page), None) => drop(page.values.remove(&key)),
-            (None, _) => {}
+    fn link(&mut self, suffix: Bytes, value: Option<Bytes>, message: &Message) {
+        // Without holes, a link without its node is obsolete: the page is written again later.
+        if let Some(page) = self.pages.get_mut(&message.page) {
+            let key = [&page.prefix[..], &suffix].concat();
+            match &value {
+                Some(value) => page.values.insert(key, value.clone()),
+                None => page.values.remove(&key),
+            };
         }
         if let Some(value) = value {
-            self.note(&key, &value, message);
+            self.note_link(suffix, value, message.is_intact, message.page);
         }
     }
 
@@ -156,7 +196,7 @@ impl Replay {
     fn take_tree(&mut self, name: &str) -> Values {
         let (mut values, mut next) = (Values::new(), self.roots.get(name.as_bytes()).copied());
         while let Some(page) = next.and_then(|next| self.pages.remove(&next)) {
-            next = page.first_child.or(Some(page.next));
+            next = Some(page.children.first().map_or(page.next, |(child, _)| *child));
             values.extend(page.values);
         }
         values
@@ -175,7 +215,7 @@ pub(in super::super) enum Scan {
     WithHoles {
         /// Every key that was found, also if it was removed since.
         latest: ScannedTrees,
-        /// Which of [`keys::VOTE`] and [`keys::WRITES`] were stored after the last hole, and so have their final values.
+        /// The keys of `meta` that were stored after the last hole, and so have their final values.
         current: BTreeSet<Vec<u8>>,
     },
 }
@@ -243,39 +283,48 @@ impl Trees for ScannedTrees {
     }
 }
 
-/// Lets sled open the directory. If its file turns out to be damaged, puts back the segments that sled may have erased for that,
-/// and names the cause.
+/// Whether every segment is readable to its end, or the newest one to its unused rest.
+fn is_whole(file: &File) -> io::Result<bool> {
+    let located = segments::locate(file)?;
+    for (later, (&number, &offset)) in (0..located.len()).rev().zip(&located) {
+        let segment = segments::read(file, number, offset)?;
+        let mut found = segment.read();
+        found.pop_if(|last| later == 0 && matches!(last, Found::Hole));
+        let is_intact = |found: &Found| matches!(found, Found::Message(it) if it.is_intact || it.kind == kind::CAP);
+        if number_in_header(&segment.bytes).is_none() || !found.iter().all(is_intact) {
+            return Ok(false);
+        }
+    }
+    Ok(true)
+}
+
+/// Lets sled open the directory. sled erases every segment that it cannot reach because of damage. So if the start fails, this
+/// puts the file back as it was, and names the cause.
 pub(super) fn preserving_segments<T>(
     directory: &Directory,
     open: impl FnOnce() -> Result<T, OpenError>,
 ) -> Result<T, OpenError> {
-    let Some(file) = if_present(directory.open(TREES_FILE))? else {
-        return open();
+    let file = match if_present(directory.open(TREES_FILE))? {
+        Some(file) if !is_whole(&file)? => file,
+        _ => return open(),
     };
-    let (located, mut kept, mut is_damaged) = (segments::locate(&file)?, Vec::new(), false);
-    for (later, (&number, &offset)) in (0..located.len()).rev().zip(&located) {
-        let segment = segments::read(&file, number, offset)?;
-        let mut found = segment.read();
-        found.pop_if(|last| later == 0 && matches!(last, Found::Hole));
-        let is_intact = |found: &Found| matches!(found, Found::Message(it) if it.is_intact || it.kind == kind::CAP);
-        let is_whole = number_in_header(&segment.bytes).is_some() && found.iter().all(is_intact);
-        is_damaged |= !is_whole;
-        if !is_whole || later < TAIL_SEGMENTS {
-            kept.push((offset, segment.bytes));
+    let content = file.read_around_errors(0, usize::MAX)?;
+    let error = match open() {
+        Err(error) if error.is_damage() => io::Error::from(error),
+        other => return other,
+    };
+    let file = directory.open_or_create(TREES_FILE)?;
+    file.set_len(content.len() as u64)?;
+    for (offset, segment) in (0..).step_by(SEGMENT_BYTES).zip(content.chunks(SEGMENT_BYTES)) {
+        // An unreadable block is left alone, since the device may yet return it.
+        if file.read_around_errors(offset, segment.len())? != segment {
+            file.write_at(offset, segment)?;
         }
     }
-    match open() {
-        Err(OpenError::Damaged(reason)) if is_damaged => {
-            let file = directory.open_or_create(TREES_FILE)?;
-            kept.iter()
-                .try_for_each(|(offset, bytes)| file.write_at(*offset, bytes))?;
-            file.sync()?;
-            // Without its later changes, sled can also miss a file that was rightly removed.
-            Err(damaged(
-                TREES_FILE,
-                &format!("the checksum of a message is wrong ({reason})"),
-            ))
-        }
-        other => other,
-    }
+    file.sync()?;
+    // Without its later changes, sled can also miss a file that was rightly removed.
+    Err(damaged(
+        TREES_FILE,
+        &format!("the checksum of a message is wrong ({error})"),
+    ))
 }

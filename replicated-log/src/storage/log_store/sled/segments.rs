@@ -139,23 +139,34 @@ impl Segment {
     }
 }
 
-/// The offsets of the segments, by their numbers. The messages of a segment with a damaged header tell its number.
+/// The offsets of the segments, by their numbers. If a header is damaged, or a misplaced copy of another, the messages tell the
+/// number.
 pub(super) fn locate(file: &File) -> io::Result<BTreeMap<u64, u64>> {
-    let mut segments = BTreeMap::new();
+    let mut claims = BTreeMap::<Option<u64>, Vec<u64>>::new();
     for offset in (0..file.len()?).step_by(SEGMENT_BYTES) {
-        if let Some(number) = number_in_header(&file.read_at(offset, HEADER_BYTES)?) {
-            segments.insert(number, offset);
-        } else if let Some((_, number)) =
-            Segment::next_run(&file.read_at(offset, SEGMENT_BYTES)?.into(), HEADER_BYTES, None)
-        {
-            segments.entry(number).or_insert(offset);
+        let number = number_in_header(&file.read_around_errors(offset, HEADER_BYTES)?);
+        claims.entry(number).or_default().push(offset);
+    }
+    let mut segments = BTreeMap::new();
+    // Those without a number come last, and so replace no other.
+    for (claimed, offsets) in claims.into_iter().rev() {
+        for offset in &offsets {
+            let number = match claimed.filter(|_| offsets.len() == 1) {
+                Some(number) => Some(number),
+                None => Segment::next_run(&read(file, 0, *offset)?.bytes, HEADER_BYTES, None)
+                    .map(|(_, it)| it)
+                    .or(claimed),
+            };
+            number
+                .into_iter()
+                .for_each(|number| _ = segments.entry(number).or_insert(*offset));
         }
     }
     Ok(segments)
 }
 
 pub(super) fn read(file: &File, number: u64, offset: u64) -> io::Result<Segment> {
-    let bytes = file.read_at(offset, SEGMENT_BYTES)?.into();
+    let bytes = file.read_around_errors(offset, SEGMENT_BYTES)?.into();
     Ok(Segment { number, bytes })
 }
 

@@ -19,6 +19,7 @@ use std::io;
 use ::sled::{Db, Tree};
 use bytes::Bytes;
 
+use super::super::codec::EMPTY_PART;
 use super::super::keys::{self, LogKey};
 use super::super::layout::{OpenError, Trees};
 use super::open::{open_sled_file, open_when_unlocked};
@@ -28,6 +29,10 @@ use crate::storage::directory::Directory;
 /// Changes after which there is a sync also in the middle of a write. Each brings sled to write its value, a tenth of a leaf, and
 /// sometimes the halves of one that is split: some 15 KiB, so that 24 of them stay well within a segment.
 const CHANGES_PER_SYNC: usize = 24;
+/// So many empty parts count as one change: only the first few meet a leaf with large values.
+const EMPTY_PARTS_PER_CHANGE: usize = 8;
+/// sled also moves other pages during a change, and fails once for each that is damaged.
+const ATTEMPTS: usize = 4;
 
 /// The two trees.
 pub(crate) struct SledTrees {
@@ -36,20 +41,27 @@ pub(crate) struct SledTrees {
     pub(super) meta: Tree,
     /// A second handle on sled's file.
     file: File,
-    /// Changes since the last sync.
+    /// Changes since the last sync, in empty parts.
     unsynced: usize,
+    has_damage: bool,
     #[cfg(test)]
     pub(super) control: super::testing::SyncControl,
 }
 
 impl SledTrees {
-    /// To be called before each change.
-    fn keep_up(&mut self) -> io::Result<()> {
-        if self.unsynced == CHANGES_PER_SYNC {
+    /// Makes a change that can be repeated, after a sync if one is due.
+    fn change<T>(&mut self, is_empty_part: bool, change: impl Fn(&Self) -> ::sled::Result<T>) -> io::Result<T> {
+        if self.unsynced >= CHANGES_PER_SYNC * EMPTY_PARTS_PER_CHANGE {
             self.sync()?;
         }
-        self.unsynced += 1;
-        Ok(())
+        self.unsynced += if is_empty_part { 1 } else { EMPTY_PARTS_PER_CHANGE };
+        for _ in 1..ATTEMPTS {
+            match change(self) {
+                Err(::sled::Error::Corruption { .. }) => self.has_damage = true,
+                changed => return changed.map_err(sled_error),
+            }
+        }
+        change(self).map_err(sled_error)
     }
 }
 
@@ -63,9 +75,18 @@ impl Trees for SledTrees {
             db,
             file: open_sled_file(directory.path())?,
             unsynced: 0,
+            has_damage: false,
             #[cfg(test)]
             control: Default::default(),
         })
+    }
+
+    fn has_damage(&self) -> bool {
+        self.has_damage
+    }
+
+    fn forget_damage(&mut self) {
+        self.has_damage = false;
     }
 
     fn sync(&mut self) -> io::Result<()> {
@@ -84,12 +105,15 @@ impl Trees for SledTrees {
     }
 
     fn change_log(&mut self, key: LogKey, value: Option<Vec<u8>>) -> io::Result<Option<Bytes>> {
-        self.keep_up()?;
-        let former = match value {
-            Some(value) => self.log.insert(key, value),
-            None => self.log.remove(key),
-        };
-        Ok(former.map_err(sled_error)?.map(Bytes::from_owner))
+        let value = value.map(::sled::IVec::from);
+        let former = self.change(value.as_deref() == Some(&EMPTY_PART), |trees| match &value {
+            Some(value) => trees.log.insert(key, value),
+            None => trees.log.remove(key),
+        })?;
+        // A repeated change can find its own value.
+        Ok(former
+            .filter(|former| Some(former) != value.as_ref())
+            .map(Bytes::from_owner))
     }
 
     fn log_value(&self, key: &LogKey) -> io::Result<Option<Bytes>> {
@@ -104,15 +128,31 @@ impl Trees for SledTrees {
     }
 
     fn set_meta(&mut self, values: Vec<(&'static str, Vec<u8>)>) -> io::Result<()> {
-        self.keep_up()?;
-        if let [(key, value)] = &values[..] {
-            return self.meta.insert(key, value.as_slice()).map(drop).map_err(sled_error);
+        self.change(false, |trees| {
+            if let [(key, value)] = &values[..] {
+                return trees.meta.insert(key, value.as_slice()).map(drop);
+            }
+            let mut batch = ::sled::Batch::default();
+            values
+                .iter()
+                .for_each(|(key, value)| batch.insert(*key, value.as_slice()));
+            trees.meta.apply_batch(batch)
+        })?;
+        match values.iter().any(|(key, _)| keys::COPIED.contains(key)) {
+            true => self.update_copies(),
+            false => Ok(()),
         }
-        let mut batch = ::sled::Batch::default();
-        for (key, value) in values {
-            batch.insert(key, value);
+    }
+
+    fn update_copies(&mut self) -> io::Result<()> {
+        let copies = self.db.open_tree(keys::COPIES_TREE).map_err(sled_error)?;
+        for key in keys::COPIED {
+            self.change(false, |trees| match trees.meta.get(key)? {
+                Some(value) if copies.get(key)?.as_ref() != Some(&value) => copies.insert(key, value).map(drop),
+                _ => Ok(()),
+            })?;
         }
-        self.meta.apply_batch(batch).map_err(sled_error)
+        Ok(())
     }
 
     fn meta_value(&self, key: &str) -> io::Result<Option<Bytes>> {

@@ -51,6 +51,8 @@ fn script() -> Vec<Action> {
 #[derive(Clone, Default)]
 struct Log {
     entries: BTreeMap<u64, Entry>,
+    /// A purge need not be durable.
+    purged: BTreeMap<u64, Entry>,
     vote: Option<Vote>,
 }
 
@@ -62,7 +64,7 @@ impl Log {
                 .extend(entries.iter().map(|it| (it.log_id.index, it.clone()))),
             Change::Vote(vote) => self.vote = Some(*vote),
             Change::TruncateFrom(from) => self.entries.retain(|index, _| index < from),
-            Change::Purge(upto) => self.entries.retain(|index, _| *index > upto.index),
+            Change::Purge(upto) => self.purged.extend(self.entries.extract_if(..=upto.index, |_, _| true)),
             other => panic!("{other:?}"),
         }
     }
@@ -71,7 +73,7 @@ impl Log {
     fn check(&self, next: &Log, found: &Recovered) {
         assert!(found.vote == self.vote || found.vote == next.vote, "{:?}", found.vote);
         for entry in found.entries.iter().filter(|it| Some(it.log_id) > found.purged) {
-            let written = [self, next].map(|log| log.entries.get(&entry.log_id.index));
+            let written = [&self.entries, &next.entries, &next.purged].map(|it| it.get(&entry.log_id.index));
             assert!(written.contains(&Some(entry)), "{} has come back", entry.log_id);
         }
         for (index, entry) in &self.entries {

@@ -58,6 +58,7 @@ fn the_room_of_purged_and_truncated_entries_is_given_back() {
     write(&mut disk, Change::TruncateFrom(20));
     write(&mut disk, Change::Purge(log_id(1, 15)));
     append_large(&mut disk, 20..24);
+    while disk.drain.step().unwrap() {}
     assert_eq!(room_taken(&directory), 8);
     drop(disk);
 

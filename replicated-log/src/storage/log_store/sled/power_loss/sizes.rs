@@ -94,6 +94,8 @@ const PACKED: Mix = Mix {
 struct Log {
     entries: BTreeMap<u64, Entry>,
     purged: Option<u64>,
+    /// A purge need not be durable.
+    purged_entries: BTreeMap<u64, Entry>,
     vote: u64,
     /// Writes so far; part of each entry, so that one that was truncated and written again is another.
     writes: u64,
@@ -136,7 +138,8 @@ impl Log {
         }
         if random.random_ratio(1, mix.calm) && self.entries.len() > 30 {
             let upto = self.next() - random.random_range(2..20);
-            self.entries = self.entries.split_off(&(upto + 1));
+            self.purged_entries
+                .extend(self.entries.extract_if(..=upto, |_, _| true));
             self.purged = Some(upto);
             changes.push(Change::Purge(entry(upto).log_id));
         }
@@ -146,15 +149,12 @@ impl Log {
     /// Checks what was found after a power cut on the way from `self`, which was acknowledged, to `after`.
     fn check(&self, after: &Log, found: &Recovered) {
         let purged = found.purged.map(|purged| purged.index);
-        assert!(
-            purged == self.purged || purged == after.purged,
-            "purged up to {purged:?}"
-        );
+        assert!(purged <= after.purged, "purged up to {purged:?}");
         let vote = found.vote.map_or(0, |vote| vote.leader_id.term);
         assert!(self.vote <= vote && vote <= after.vote, "vote {vote}");
         let found: BTreeMap<u64, &Entry> = found.entries.iter().map(|entry| (entry.log_id.index, entry)).collect();
         for (index, entry) in found.range(purged.map_or(0, |purged| purged + 1)..) {
-            let written = [self.entries.get(index), after.entries.get(index)];
+            let written = [&self.entries, &after.entries, &after.purged_entries].map(|it| it.get(index));
             assert!(written.contains(&Some(*entry)), "entry {index} was never written");
         }
         for (index, entry) in &self.entries {
@@ -254,7 +254,7 @@ fn after_a_power_cut_a_log_that_lost_its_end_is_refused() {
     let mut logs = Vec::new();
     for index in 0..2 {
         let (mut disk, _) = open(&replica_directory(mount.path()), &node()).unwrap();
-        disk.write(&[Change::Append(vec![sized(index, 30_000)])]).unwrap();
+        disk.write(&[Change::Append(vec![sized(index, 40_000)])]).unwrap();
         disk.make_durable().unwrap();
         // Waits for the sync of the note.
         drop(disk);
