@@ -147,6 +147,9 @@ pub(crate) struct Machine {
     pub(crate) harm: Option<Harm>,
     /// Whether it has not run since it lost power.
     pub(crate) may_be_torn: bool,
+    /// When its log last got further, and the number of its disk's operations then.
+    pub(crate) written_at: u64,
+    pub(crate) operations: u64,
     /// The number of its disk's operations after which an injected error is spent.
     pub(crate) disk_fails_until: Option<u64>,
     pub(crate) reached: Reached,
@@ -293,6 +296,8 @@ pub(crate) fn machines(plan: &Plan, net: &Net) -> Result<Vec<Machine>> {
             last_exit: String::new(),
             harm: None,
             may_be_torn: false,
+            written_at: 0,
+            operations: 0,
             disk_fails_until: None,
             reached: Reached::default(),
             rollback: None,

@@ -154,6 +154,23 @@ struct Gap {
     ended: Option<u64>,
 }
 
+/// The times in which something was so, each with its end if it has one.
+#[derive(Default)]
+pub(crate) struct Periods(pub(crate) Vec<(u64, Option<u64>)>);
+
+impl Periods {
+    pub(crate) fn set(&mut self, is_so: bool) {
+        match self.0.last_mut().filter(|(_, end)| end.is_none()) {
+            Some((_, end)) => *end = (!is_so).then(now_micros),
+            None => self.0.extend(is_so.then(|| (now_micros(), None))),
+        }
+    }
+
+    pub(crate) fn has_any_since(&self, time: u64) -> bool {
+        self.0.last().is_some_and(|(_, end)| end.is_none_or(|end| end >= time))
+    }
+}
+
 /// The excuses of one run.
 #[derive(Default)]
 pub(crate) struct Excuses {

@@ -23,6 +23,7 @@ pub(crate) use self::mistakes::Image;
 use self::replacement::Replacement;
 pub(crate) use self::restore::Backups;
 use self::restore::Restore;
+use crate::excuses::Periods;
 use crate::mechanisms::Mechanism;
 use crate::network::HostId;
 use crate::plan::{Fault, Plan, Span};
@@ -106,11 +107,12 @@ pub(crate) struct Faults {
     replacement: Replacement,
     commands: Commands,
     pub(crate) restore: Restore,
-    /// When half of the voters first did not serve because of damage.
-    pub(crate) majority_damaged_at: Option<u64>,
+    /// While half of the voters did not serve because of damage.
+    pub(crate) damaged_majority: Periods,
     /// When the operator first changed who is a member.
     pub(crate) members_changed_at: Option<u64>,
-    has_flipped_bit: bool,
+    /// While a master ran with one.
+    pub(crate) flipped_bits: Periods,
     /// A master got other initial members before it had a log.
     has_changed_bootstrap: bool,
     next_node: u64,

@@ -281,9 +281,5 @@ pub(crate) fn run(request: &Request) -> Result<(Report, History)> {
 /// The conditions without any fault. A message waits for the next turn of its receiver.
 fn baseline(plan: &Plan) -> Conditions {
     let one_way = Duration::from_micros(plan.latency_max + plan.master_sleep_max());
-    let mut conditions =
-        Conditions::slow(2 * one_way, Duration::from_micros(plan.sync_max)).fixed_timers(plan.timers.is_some());
-    // Such a master restarts whenever it notices, at a time that the history does not state.
-    conditions.erratic = plan.has_fault(FaultKind::FlippedMemory);
-    conditions
+    Conditions::slow(2 * one_way, Duration::from_micros(plan.sync_max)).fixed_timers(plan.timers.is_some())
 }

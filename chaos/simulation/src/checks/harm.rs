@@ -33,7 +33,6 @@ pub(crate) struct Harm {
     pub(crate) is_empty: bool,
     /// Only files of a running master were damaged, so a scrub ends it too.
     pub(crate) is_latent: bool,
-    pub(crate) has_damaged_db: bool,
     /// Only the memory of the other masters reveals it.
     pub(crate) needs_witnesses: bool,
 }
@@ -61,7 +60,6 @@ impl Run {
             was_repaired: false,
             is_empty: false,
             is_latent: false,
-            has_damaged_db: former.as_ref().is_some_and(|former| former.has_damaged_db),
             needs_witnesses: former.is_some_and(|former| former.needs_witnesses),
         };
         machine.well_since = None;
@@ -87,9 +85,8 @@ impl Run {
                     .iter()
                     .any(|it| 2 * it.keys().filter(is_intact).count() <= it.len()));
         self.oracle.excuses.set(DAMAGED_MAJORITY, None, is_damaged);
-        if is_damaged {
-            self.faults.majority_damaged_at.get_or_insert(now_micros());
-        }
+        self.faults.damaged_majority.set(is_damaged);
+        self.follow_flipped_bits();
         for machine in &mut self.machines {
             let (has_survived, done) = (machine.well_since.is_some(), machine.store.operations());
             machine.disk_fails_until.take_if(|until| has_survived && *until < done);

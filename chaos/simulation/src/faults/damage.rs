@@ -20,6 +20,8 @@ use crate::time::{MILLISECOND, now_micros};
 
 /// For how many milliseconds no sync completes before the power goes, at most.
 const BLACKOUT_MAX: u64 = 400;
+/// The last second of the log, with the slowest supported sync and the age of a status.
+const UNNOTED_FOR: u64 = 1600 * MILLISECOND;
 /// Where a master keeps the files that its repairs have replaced.
 pub(super) const REPLACED_FILES: &str = "damaged";
 /// The disk loses power within so many operations.
@@ -136,11 +138,11 @@ impl Run {
         if kind == FileDamage::MissingFile {
             machine.store.remove_file(path);
         }
-        if machine.may_be_torn && path.starts_with("log") {
-            machine.go_back(TORN_WRITE, 0);
+        if machine.may_be_torn && ["db", "journal", "reached"].contains(&&*kind_of(path)) {
+            machine.go_back(TORN_WRITE, machine.written_at.saturating_sub(UNNOTED_FOR));
         }
-        let has_damaged_db = kind_of(path) == "db" || machine.harm.as_ref().is_some_and(|harm| harm.has_damaged_db);
-        if has_damaged_db && machine.status.voters.len() == 1 && has_blank_mark(&machine.store) {
+        if machine.status.voters.len() == 1 && has_blank_mark(&machine.store) && machine.store.is_log_cut_to_its_start()
+        {
             machine.go_back(NEW_DIRECTORY, 0);
         }
         self.counters.add(&format!("damage/{}", kind_of(path)), 1);
@@ -149,8 +151,7 @@ impl Run {
             let is_past = |harm: &Harm| (serves || !harm.is_empty) && harm.at <= process.started_at;
             machine.harm.as_ref().is_none_or(|harm| harm.is_latent || is_past(harm))
         });
-        let harm = self.harm(host, Severity::Lost);
-        (harm.is_latent, harm.has_damaged_db) = (is_latent, has_damaged_db);
+        self.harm(host, Severity::Lost).is_latent = is_latent;
         format!("{kind:?} at {at:?} of {}", path.display())
     }
 
@@ -202,8 +203,15 @@ impl Run {
             .and_then(|it| it.write_all_at(&flipped.to_ne_bytes(), address))
             .context("cannot flip a bit")?;
         process.has_flipped_bit.set(true);
-        self.faults.has_flipped_bit = true;
         Ok(true)
+    }
+
+    /// Notes when a master begins or ends to run with a flipped bit.
+    pub(crate) fn follow_flipped_bits(&mut self) {
+        let mut processes = self.machines.iter().filter_map(|it| it.process.as_ref());
+        self.faults
+            .flipped_bits
+            .set(processes.any(|it| it.has_flipped_bit.get()));
     }
 
     fn flipped(&self) -> Vec<HostId> {

@@ -133,8 +133,14 @@ impl Backups {
 impl Run {
     /// A bit that has flipped in memory makes a backup unreadable, which `snapshot save` reports.
     pub(crate) fn check_backups(&mut self) {
+        self.follow_flipped_bits();
+        // The download can outlast the master by a little.
+        let was_flipped = self
+            .faults
+            .flipped_bits
+            .has_any_since(now_micros().saturating_sub(SECOND));
         match self.backups.defect.send_replace(None) {
-            Some(_) if self.faults.has_flipped_bit => self.oracle.excuses.note(FLIPPED_BIT, BACKUP_READABLE),
+            Some(_) if was_flipped => self.oracle.excuses.note(FLIPPED_BIT, BACKUP_READABLE),
             Some(error) => self.oracle.violated(BACKUP_READABLE, error),
             None => {}
         }

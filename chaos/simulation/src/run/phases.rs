@@ -3,12 +3,12 @@
 use anyhow::Result;
 use chaos::check::Finding;
 use chaos::fault::FaultKind;
-use chaos::history::{Coverage, History, Phase, PhaseBegun, Record};
+use chaos::history::{Coverage, FaultRecord, History, Phase, PhaseBegun, Record};
 use xxhash_rust::xxh3::Xxh3;
 
 use super::{Report, Run, UNDECIDED};
 use crate::checks::{LIFECYCLE, LIVENESS, RECOVERS, Severity};
-use crate::excuses::{DAMAGED_MAJORITY, FLIPPED_BIT, HISTORY, RESTORE};
+use crate::excuses::{DAMAGED_MAJORITY, FLIPPED_BIT, HISTORY, Periods, RESTORE};
 use crate::guarantees::{self, CUT_SHORT};
 use crate::network::NAME_SERVER_TIMEOUT;
 use crate::time::{MILLISECOND, SECOND, now_micros};
@@ -26,15 +26,35 @@ const FOLLOW_WITHIN: u64 = 13 * SECOND;
 /// From a complete cluster to an acknowledged write.
 const WRITE_WITHIN: u64 = 5 * SECOND;
 
-/// What the liveness checker finds if the run ends at that time.
-fn liveness_until(history: &History, end: u64) -> Finding {
-    let mut records = history.records.clone();
-    for record in &mut records {
-        if let Record::Phase(PhaseBegun { at, phase: Phase::End }) = record {
-            *at = end.min(*at);
+/// Adds a fault without targets for each period, from `since` on.
+fn state_as_fault(history: &mut History, kind: FaultKind, periods: &Periods, since: u64) {
+    for (begin, end) in periods.0.iter().filter(|(_, end)| end.is_none_or(|end| end > since)) {
+        let number = u64::MAX - history.records.len() as u64;
+        for (at, ended) in [(since.max(*begin), false)].into_iter().chain(end.zip(Some(true))) {
+            let is_later = |record: &Record| matches!(record, Record::Fault(it) if it.at > at);
+            let place = history
+                .records
+                .iter()
+                .position(is_later)
+                .unwrap_or(history.records.len());
+            let (targets, detail) = (Vec::new(), String::new());
+            history.records.insert(
+                place,
+                Record::Fault(FaultRecord {
+                    at,
+                    number,
+                    kind,
+                    targets,
+                    detail,
+                    ended,
+                }),
+            );
         }
     }
-    let mut verdicts = chaos::check::check(&History { records }).into_iter();
+}
+
+fn liveness(history: &History) -> Finding {
+    let mut verdicts = chaos::check::check(history).into_iter();
     let verdict = verdicts.find(|verdict| verdict.check == LIVENESS);
     verdict.expect("every rule has a verdict").finding
 }
@@ -165,12 +185,39 @@ impl Run {
         }
     }
 
+    /// Judges the pauses of writes again, with the periods that the history does not state.
+    fn excuse_pauses(&mut self, history: &History, mut finding: Finding) -> Finding {
+        let (faults, mut amended) = (&self.faults, None);
+        let unstated = [
+            // Such a master restarts whenever it notices. This kind of fault allows the time to adapt.
+            (FLIPPED_BIT, FaultKind::FlippedMemory, &faults.flipped_bits, Some(0)),
+            // The history does not say who votes, so after a change its checker counts a majority among the wrong masters.
+            // This kind of fault requires no progress.
+            (
+                DAMAGED_MAJORITY,
+                FaultKind::PartitionClients,
+                &faults.damaged_majority,
+                faults.members_changed_at,
+            ),
+        ];
+        for (excuse, kind, periods, since) in unstated {
+            if let Some(since) = since.filter(|since| periods.has_any_since(*since))
+                && matches!(finding, Finding::Violated { .. })
+            {
+                let amended = amended.get_or_insert_with(|| History {
+                    records: history.records.clone(),
+                });
+                state_as_fault(amended, kind, periods, since);
+                self.oracle.excuses.note(excuse, LIVENESS);
+                finding = liveness(amended);
+            }
+        }
+        finding
+    }
+
     /// Lets the checkers judge the history. What they leave undecided is counted: it is no pass.
     fn judge(&mut self, history: &History) {
-        let excuses = &mut self.oracle.excuses;
-        if !self.plan.workloads.is_empty() && self.plan.has_fault(FaultKind::FlippedMemory) {
-            excuses.note(FLIPPED_BIT, LIVENESS);
-        }
+        let excuses = &self.oracle.excuses;
         let is_cut_short = excuses.fork().is_some() || (excuses.covers(HISTORY) && !self.plan.workloads.is_empty());
         self.counters.add(CUT_SHORT, is_cut_short.into());
         for judgement in chaos::check::judge(history) {
@@ -178,13 +225,8 @@ impl Run {
             for name in judgement.excused.keys() {
                 self.oracle.excuses.note_reported(name, &verdict.check);
             }
-            // The history does not say who votes, so after a change its checker counts a majority among the wrong masters.
-            if let Some((changed_at, damaged_at)) = self.faults.members_changed_at.zip(self.faults.majority_damaged_at)
-                && verdict.check == LIVENESS
-                && matches!(verdict.finding, Finding::Violated { .. })
-            {
-                self.oracle.excuses.note(DAMAGED_MAJORITY, LIVENESS);
-                verdict.finding = liveness_until(history, changed_at.max(damaged_at));
+            if verdict.check == LIVENESS {
+                verdict.finding = self.excuse_pauses(history, verdict.finding);
             }
             match &verdict.finding {
                 Finding::Held { .. } => self.counters.add(&format!("check/{}", verdict.check), 1),

@@ -47,7 +47,12 @@ impl Run {
         }
         let Some(status) = status else { return };
         let former = std::mem::replace(&mut self.machines[host].status, status);
-        self.machines[host].may_be_torn = false;
+        let machine = &mut self.machines[host];
+        machine.may_be_torn = false;
+        // The status also advances while the disk hangs.
+        if machine.status.last_log != former.last_log && machine.operations != machine.store.operations() {
+            (machine.written_at, machine.operations) = (now_micros(), machine.store.operations());
+        }
         let is_same_process = process.was_sampled.replace(true);
         if self.check_identity(host) {
             self.follow_rollbacks(host, is_same_process.then_some(&former));
