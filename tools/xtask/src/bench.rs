@@ -189,7 +189,7 @@ const BENCHES: &[Bench] = &[
         name: "zookeeper",
         package: "bench",
         program: "bench-zookeeper",
-        what: "writes, reads, failover and memory of the store beside ZooKeeper; launches while the store is flooded",
+        what: "writes, reads, failover and memory of the store beside ZooKeeper; launches during a flood; the log's cost",
         needs: packages::JAVA,
         prepare: || clients::zookeeper::PROGRAMS.install_java("server"),
         without: None,

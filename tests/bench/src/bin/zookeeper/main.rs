@@ -1,8 +1,9 @@
-//! `bench-zookeeper`: the store of three masters beside three ZooKeeper 3.9 servers. Both have their default settings,
+//! `bench-zookeeper`: the store of three masters beside three ZooKeeper servers. Both have their default settings,
 //! sync to the same disk and are driven by the same client, one after the other.
 
 mod flood;
 mod measure;
+mod upkeep;
 
 use std::path::Path;
 use std::time::Duration;
@@ -26,6 +27,7 @@ enum Part {
     Failover,
     Memory,
     Flood,
+    Upkeep,
 }
 
 /// The ZooKeeper store beside ZooKeeper, and its effect on launches
@@ -33,7 +35,11 @@ enum Part {
 #[command(name = "bench-zookeeper", rename_all = "snake_case")]
 struct Arguments {
     /// Parts to run
-    #[arg(long, value_delimiter = ',', default_value = "throughput,failover,memory,flood")]
+    #[arg(
+        long,
+        value_delimiter = ',',
+        default_value = "throughput,failover,memory,flood,upkeep"
+    )]
     only: Vec<Part>,
     /// Seconds that each load is measured for
     #[arg(long, default_value_t = 4)]
@@ -89,6 +95,7 @@ fn main() -> Result<()> {
             Part::Throughput => throughput(&arguments, &mut goals)?,
             Part::Failover => failover(&arguments, &mut goals)?,
             Part::Memory => memory(&arguments, &mut goals)?,
+            Part::Upkeep => upkeep::measure(&mut goals)?,
             Part::Flood => flood::compare(arguments.trials, Duration::from_secs(arguments.seconds), &mut goals)?,
         }
     }
