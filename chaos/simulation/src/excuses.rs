@@ -3,6 +3,7 @@
 //! A check that the table does not name for an excuse in force is judged. Every use of an excuse is reported.
 
 use std::collections::BTreeSet;
+use std::ops::RangeInclusive;
 
 use chaos::history::{Record, Rollback};
 
@@ -166,8 +167,10 @@ impl Periods {
         }
     }
 
-    pub(crate) fn has_any_since(&self, time: u64) -> bool {
-        self.0.last().is_some_and(|(_, end)| end.is_none_or(|end| end >= time))
+    pub(crate) fn overlap(&self, times: &RangeInclusive<u64>) -> bool {
+        let overlaps =
+            |(begin, end): &(u64, Option<u64>)| begin <= times.end() && end.is_none_or(|end| end >= *times.start());
+        self.0.iter().any(overlaps)
     }
 }
 

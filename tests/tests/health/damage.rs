@@ -464,11 +464,12 @@ fn a_zeroed_block_in_another_entry_on_each_master_loses_nothing() -> Result<()> 
 fn the_purge_of_a_damaged_entry_does_not_stop_the_master() -> Result<()> {
     let mut cluster = filled(1, &[])?;
     let (pid, mut session) = (cluster.masters[0].pid(), session(&cluster, 0)?);
-    let mut overwrite = |megabytes| (0..10 * megabytes).try_for_each(|_| session.set("/79", &[7; 100_000]).map(drop));
-    // More than sled's cache, and less than the log keeps.
-    overwrite(12)?;
+    // More than sled's cache. The state grows with the log, so nothing is purged yet.
+    for node in 0..120 {
+        session.create(&format!("/large-{node}"), &[7; 100_000], 0)?;
+    }
     zero_blocks(&cluster, 0, 5)?;
-    overwrite(20)?;
+    (0..200).try_for_each(|_| session.set("/79", &[7; 100_000]))?;
     serves(&cluster, 0, VALUES - 1)?;
     wait_until("the log is rewritten", PATIENCE, || {
         Ok(cluster.masters[0].log_text().contains("repaired=1"))

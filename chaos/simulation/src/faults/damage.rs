@@ -203,6 +203,7 @@ impl Run {
             .and_then(|it| it.write_all_at(&flipped.to_ne_bytes(), address))
             .context("cannot flip a bit")?;
         process.has_flipped_bit.set(true);
+        self.faults.flipped_bits.set(true);
         Ok(true)
     }
 

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::io::Write;
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use anyhow::Result;
@@ -76,8 +77,8 @@ pub(crate) struct Backups {
     masters: MasterList,
     seams: Seams,
     last: watch::Sender<Option<(Arc<InitialState>, u64)>>,
-    /// Why a backup that the masters have served cannot be read.
-    defect: watch::Sender<Option<String>>,
+    /// Why backups that the masters have served cannot be read, each with the time of its download.
+    defects: watch::Sender<Vec<(RangeInclusive<u64>, String)>>,
     /// When a master of another cluster last led.
     stranger_led_at: watch::Sender<Option<u64>>,
 }
@@ -88,7 +89,7 @@ impl Backups {
             masters,
             seams,
             last: watch::Sender::default(),
-            defect: watch::Sender::default(),
+            defects: watch::Sender::default(),
             stranger_led_at: watch::Sender::default(),
         }
     }
@@ -122,7 +123,8 @@ impl Backups {
                 let error = error
                     .to_string()
                     .replace(&*file.path().to_string_lossy(), "of the backup");
-                self.defect.send_replace(Some(error.clone()));
+                self.defects
+                    .send_modify(|all| all.push((began..=now_micros(), error.clone())));
                 FleetError::Refused(error)
             })?;
         self.last.send_replace(Some((Arc::new(state), began)));
@@ -133,16 +135,11 @@ impl Backups {
 impl Run {
     /// A bit that has flipped in memory makes a backup unreadable, which `snapshot save` reports.
     pub(crate) fn check_backups(&mut self) {
-        self.follow_flipped_bits();
-        // The download can outlast the master by a little.
-        let was_flipped = self
-            .faults
-            .flipped_bits
-            .has_any_since(now_micros().saturating_sub(SECOND));
-        match self.backups.defect.send_replace(None) {
-            Some(_) if was_flipped => self.oracle.excuses.note(FLIPPED_BIT, BACKUP_READABLE),
-            Some(error) => self.oracle.violated(BACKUP_READABLE, error),
-            None => {}
+        for (download, error) in self.backups.defects.send_replace(Vec::new()) {
+            match self.faults.flipped_bits.overlap(&download) {
+                true => self.oracle.excuses.note(FLIPPED_BIT, BACKUP_READABLE),
+                false => self.oracle.violated(BACKUP_READABLE, error),
+            }
         }
     }
 

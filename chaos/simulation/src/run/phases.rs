@@ -201,7 +201,7 @@ impl Run {
             ),
         ];
         for (excuse, kind, periods, since) in unstated {
-            if let Some(since) = since.filter(|since| periods.has_any_since(*since))
+            if let Some(since) = since.filter(|since| periods.overlap(&(*since..=u64::MAX)))
                 && matches!(finding, Finding::Violated { .. })
             {
                 let amended = amended.get_or_insert_with(|| History {
