@@ -50,6 +50,9 @@ pub(super) fn fetch_all(
     })
 }
 
+/// Of one name in a path, on Linux.
+const NAME_BYTES_MAX: usize = 255;
+
 fn fetch(item: &Fetch, spec: &ProcessSpec, tools: &Tools<'_>) -> Result<(), String> {
     let source = Source::parse(&item.uri, &spec.fetcher)?;
     let name = item.output_file.as_deref().or(source.file_name());
@@ -58,6 +61,11 @@ fn fetch(item: &Fetch, spec: &ProcessSpec, tools: &Tools<'_>) -> Result<(), Stri
     let base_name = name.rsplit('/').next().unwrap_or(name);
     if matches!(base_name, "" | ".") || !Path::new(name).components().all(is_inside) {
         return Err(format!("output file '{name}' is not inside the sandbox"));
+    }
+    if name.split('/').any(|part| part.len() > NAME_BYTES_MAX) {
+        return Err(format!(
+            "its file name is longer than {NAME_BYTES_MAX} bytes, a query included; set `output_file`"
+        ));
     }
     // The prefix keeps tools from taking the name for an option or a remote file.
     let target = format!("./{name}");

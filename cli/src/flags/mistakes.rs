@@ -193,6 +193,7 @@ fn compare(given: &Value, known: &Value, path: &str, found: &mut Vec<String>) {
             }
             false
         }
+        (Value::Object(_), Value::Array(kept)) if !kept.is_empty() => return compare(given, &kept[0], path, found),
         // An enum's default has taken its place.
         (Value::String(text), Value::String(kept)) => text != kept && is_constant(kept),
         (_, Value::Null) => !given.is_null() && *given != json!([]),

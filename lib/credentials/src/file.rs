@@ -52,6 +52,7 @@ type Problem = (usize, String);
 
 #[derive(Deserialize)]
 struct Document {
+    #[serde(default, deserialize_with = "entries")]
     credentials: Option<Vec<Entry>>,
     principal: Option<String>,
     secret: Option<SecretString>,
@@ -63,6 +64,10 @@ struct Entry {
     principal: String,
     #[serde(deserialize_with = "secret")]
     secret: SecretString,
+}
+
+fn entries<'de, D: serde::Deserializer<'de>>(deserializer: D) -> Result<Option<Vec<Entry>>, D::Error> {
+    user_text::json::list(deserializer).map(Some)
 }
 
 fn principal<'de, D: serde::Deserializer<'de>>(deserializer: D) -> Result<String, D::Error> {
@@ -253,6 +258,12 @@ mod tests {
               # {"principal": "former", "secret": "pw2"},
               {"principal": "#ops", "secret": "pw"}]}"##;
         assert_eq!(parts(json), [("#ops".to_owned(), "pw".to_owned())]);
+    }
+
+    #[test]
+    fn a_single_credential_needs_no_list() {
+        let text = r#"{"credentials": {"principal": "ops", "secret": "pw"}}"#;
+        assert_eq!(parts(text), [("ops".to_owned(), "pw".to_owned())]);
     }
 
     #[test]

@@ -112,7 +112,7 @@ impl FromStr for Firewall {
         let Some(paths) = endpoints.map(|it| only(it, "paths")).transpose()?.flatten() else {
             return Ok(Firewall::default());
         };
-        let paths: Vec<String> = serde_json::from_value(paths.clone()).map_err(|error| format!("'paths': {error}"))?;
+        let paths: Vec<String> = user_text::json::list(paths).map_err(|error| format!("'paths': {error}"))?;
         let paths = paths.iter().map(|path| format!("/{}", path.trim_matches('/')));
         Ok(Firewall { paths: paths.collect() })
     }
@@ -183,12 +183,22 @@ mod tests {
     fn rules_that_would_disable_nothing_by_mistake_are_rejected() {
         for rules in [
             r#"{"disabled_endpoint": {}}"#,
-            r#"{"disabled_endpoints": {"paths": "/a"}}"#,
+            r#"{"disabled_endpoints": {"paths": 1}}"#,
             "[]",
             "/a",
         ] {
             assert!(rules.parse::<Firewall>().is_err(), "{rules}");
         }
         assert_eq!("{}".parse(), Ok(Firewall::default()));
+    }
+
+    #[test]
+    fn one_path_stands_for_a_list_of_it() {
+        let [one, list] = [r#""/a""#, r#"["/a"]"#].map(|paths| {
+            format!(r#"{{"disabled_endpoints": {{"paths": {paths}}}}}"#)
+                .parse::<Firewall>()
+                .unwrap()
+        });
+        assert_eq!(one, list);
     }
 }

@@ -7,6 +7,7 @@
 #![cfg_attr(test, allow(clippy::unwrap_used))]
 
 mod escape;
+pub mod json;
 mod kind;
 #[cfg(test)]
 mod tests;

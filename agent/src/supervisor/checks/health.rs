@@ -1,5 +1,6 @@
 //! When a task counts as healthy or not. Pure.
 
+use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 use super::Finding;
@@ -27,7 +28,7 @@ impl HealthRecord {
     }
 
     /// Describes the result that was noted last, if it counted as a failure.
-    pub(super) fn describe_failure(&self, result: CheckResult) -> Option<String> {
+    pub(super) fn describe_failure(&self, result: CheckResult, target: Option<SocketAddr>) -> Option<String> {
         let times = match self.failures {
             0 => return None,
             1 => String::new(),
@@ -39,7 +40,14 @@ impl HealthRecord {
             CheckResult::HttpStatus(status) => format!("HTTP status {status}"),
             CheckResult::Connected(_) => "cannot connect".to_owned(),
         };
-        Some(format!("the health check failed{times} ({cause})"))
+        let place = match (target, result) {
+            (None, _) => String::new(),
+            (Some(target), CheckResult::Failed | CheckResult::Connected(_)) => {
+                format!(" at {target}; the task has to listen there")
+            }
+            (Some(target), _) => format!(" at {target}"),
+        };
+        Some(format!("the health check failed{times} ({cause}{place})"))
     }
 
     /// Notes a result. Answers what has changed: the first success and the first after failures; each failure, unless the

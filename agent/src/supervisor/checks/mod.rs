@@ -90,7 +90,9 @@ pub(super) fn repeat(subject: &Subject, check: &Check, mut tell: impl FnMut(Find
                 .then_some(Finding::Result(result)),
         };
         last = Some(result);
-        if let Some(failure) = health.as_ref().and_then(|health| health.describe_failure(result))
+        if let Some(failure) = health
+            .as_ref()
+            .and_then(|health| health.describe_failure(result, target(&check.probe)))
             && !tell(Finding::Failure(failure))
         {
             return;
@@ -103,19 +105,29 @@ pub(super) fn repeat(subject: &Subject, check: &Check, mut tell: impl FnMut(Find
     }
 }
 
+/// As in Apache Mesos, checks connect to the task's loopback interface.
+fn address(port: u16, is_ipv6: bool) -> SocketAddr {
+    match is_ipv6 {
+        true => SocketAddr::from((Ipv6Addr::LOCALHOST, port)),
+        false => SocketAddr::from((Ipv4Addr::LOCALHOST, port)),
+    }
+}
+
+fn target(probe: &Probe) -> Option<SocketAddr> {
+    match probe {
+        Probe::Command { .. } => None,
+        Probe::Http { port, is_ipv6, .. } | Probe::Https { port, is_ipv6, .. } | Probe::Tcp { port, is_ipv6, .. } => {
+            Some(address(*port, *is_ipv6))
+        }
+    }
+}
+
 impl Subject {
     /// Does a check once; `None` when the task is over.
     fn perform(&self, check: &Check) -> Result<Option<CheckResult>, String> {
         let timeout = match check.timeout_ms {
             0 => TIMEOUT_MAX,
             timeout => Duration::from_millis(timeout),
-        };
-        let address = |port: u16, is_ipv6: bool| {
-            if is_ipv6 {
-                SocketAddr::from((Ipv6Addr::LOCALHOST, port))
-            } else {
-                SocketAddr::from((Ipv4Addr::LOCALHOST, port))
-            }
         };
         match &check.probe {
             Probe::Command {

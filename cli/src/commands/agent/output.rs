@@ -42,20 +42,20 @@ pub(super) struct OutputFlags {
 /// Mesos's `Modules`.
 #[derive(Deserialize)]
 struct Manifest {
-    #[serde(default)]
+    #[serde(default, deserialize_with = "user_text::json::list")]
     libraries: Vec<Library>,
 }
 
 #[derive(Deserialize)]
 struct Library {
-    #[serde(default)]
+    #[serde(default, deserialize_with = "user_text::json::list")]
     modules: Vec<Module>,
 }
 
 #[derive(Deserialize)]
 struct Module {
     name: String,
-    #[serde(default)]
+    #[serde(default, deserialize_with = "user_text::json::list")]
     parameters: Vec<Parameter>,
 }
 

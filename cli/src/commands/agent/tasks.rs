@@ -139,7 +139,7 @@ fn capabilities(text: &str) -> Result<CapabilityInfo, String> {
     #[derive(serde::Deserialize)]
     #[serde(deny_unknown_fields)]
     struct Names {
-        #[serde(default)]
+        #[serde(default, deserialize_with = "user_text::json::list")]
         capabilities: Vec<String>,
     }
     let names: Names = serde_json::from_str(text).map_err(|error| error.to_string())?;

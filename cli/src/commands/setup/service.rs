@@ -266,7 +266,16 @@ impl<'a> Service<'a> {
             private::remove(&self.restart_marker())?;
         }
         if self.machine.has_systemd() {
-            systemctl(&["enable", "--now", &self.unit()]).with_context(|| self.failure("has not started"))?;
+            systemctl(&["enable", &self.unit()])?;
+            // systemd waits for up to ten minutes. After the timeout the start continues, and the caller reports on it.
+            let mut start = tokio::process::Command::new("systemctl");
+            let start = start.args(["start", &self.unit()]).kill_on_drop(true).output();
+            if let Ok(started) = tokio::time::timeout(self.machine.timeout.0.max(POLL_INTERVAL), start).await {
+                ensure!(
+                    started.context("cannot run systemctl")?.status.success(),
+                    self.failure("has not started")
+                );
+            }
         } else if self.pid().is_none() {
             self.spawn().with_context(|| format!("cannot start {}", self.unit()))?;
             say(&format!(
@@ -321,10 +330,29 @@ impl<'a> Service<'a> {
     }
 
     fn failure(&self, what: &str) -> String {
-        match self.machine.has_systemd() {
-            true => format!("{0} {what}; see `journalctl -u {0}`", self.unit()),
-            false => format!("{} {what}; see {}", self.unit(), self.log_file().display()),
+        let log = match self.machine.has_systemd() {
+            true => format!("`journalctl -u {}`", self.unit()),
+            false => self.log_file().display().to_string(),
+        };
+        match self.own_error() {
+            Some(error) => format!("{} {what}: {error} (see {log})", self.unit()),
+            None => format!("{} {what}; see {log}", self.unit()),
         }
+    }
+
+    /// The error with which it has exited, if its log ends with one. An unreadable log only costs this detail.
+    fn own_error(&self) -> Option<String> {
+        let tail = match self.machine.has_systemd() {
+            true => Command::new("journalctl")
+                .args([
+                    "--output=cat",
+                    "--lines=20",
+                    &format!("_SYSTEMD_UNIT={}.service", self.unit()),
+                ])
+                .output(),
+            false => Command::new("tail").arg("--lines=20").arg(self.log_file()).output(),
+        };
+        last_error(&String::from_utf8_lossy(&tail.ok()?.stdout))
     }
 
     /// Retries until `attempt` succeeds, the masters deny it, or the service has stopped.
@@ -332,7 +360,7 @@ impl<'a> Service<'a> {
         let mut notice_at = Instant::now() + NOTICE_INTERVAL;
         loop {
             match attempt().await {
-                Err(error) if !self.is_running()? => return Err(error.context(self.failure("has stopped"))),
+                Err(_) if !self.is_running()? => anyhow::bail!(self.failure("has stopped")),
                 Err(error) if Instant::now() > deadline => return Err(error.context(self.failure("is not ready"))),
                 Err(error) if error.downcast_ref().is_none_or(enrollment::Denial::is_temporary) => {
                     if Instant::now() > notice_at {
@@ -347,6 +375,20 @@ impl<'a> Service<'a> {
     }
 }
 
+/// The lines from the last fatal error on. Each line of the log proper begins with its time, or with `{`.
+fn last_error(log: &str) -> Option<String> {
+    let is_logged = |line: &&str| line.starts_with(|it: char| it.is_ascii_digit() || it == '{');
+    let mut lines = Vec::from_iter(log.lines().rev().take_while(|line| !is_logged(line)).map(str::trim));
+    lines.truncate(
+        lines
+            .iter()
+            .position(|line| line.starts_with("mesoraft") || line.starts_with("error:"))?
+            + 1,
+    );
+    lines.reverse();
+    Some(lines.join(" ").trim_start_matches("mesoraft: ").trim_end().to_owned())
+}
+
 pub(super) fn systemctl(arguments: &[&str]) -> Result<String> {
     let output = Command::new("systemctl")
         .args(arguments)
@@ -359,4 +401,17 @@ pub(super) fn systemctl(arguments: &[&str]) -> Result<String> {
         String::from_utf8_lossy(&output.stderr).trim()
     );
     Ok(String::from_utf8_lossy(&output.stdout).into_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_an_error_at_the_end_of_the_log_counts() {
+        let log = "mesoraft: old\n2027-01-01T00:00:00Z  INFO started\n";
+        assert_eq!(last_error(log), None);
+        let log = format!("{log}mesoraft: older\nmesoraft: no disk\n  at /data\n");
+        assert_eq!(last_error(&log).unwrap(), "no disk at /data");
+    }
 }
