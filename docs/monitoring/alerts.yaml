@@ -11,6 +11,15 @@ groups:
           summary: "The cluster has no leader. Tasks keep running, but cannot be launched or killed."
           runbook: "docs/operating/troubleshooting.md#no-leader"
 
+      # Also whatever has no alert of its own.
+      - alert: MesoraftDegraded
+        expr: max(mesoraft_health_degraded) > 0
+        for: 8m
+        labels: { severity: ticket }
+        annotations:
+          summary: "The cluster is degraded; run mesoraft status."
+          runbook: "docs/operating/troubleshooting.md#the-cluster-is-degraded"
+
       - alert: MesoraftNoSpareMaster
         expr: count(up{job="mesoraft"} == 1) <= floor(max(mesoraft_raft_voters) / 2) + 1
         for: 2m
@@ -225,6 +234,14 @@ groups:
         annotations:
           summary: "{{ $value }} subtrees of the ZooKeeper store exceed their quota; run mesoraft status."
           runbook: "docs/operating/troubleshooting.md#the-zookeeper-store-is-filling-up"
+
+      - alert: MesoraftBackupFails
+        expr: mesoraft_health_findings{topic="backups-fail"} > 0
+        for: 5m
+        labels: { severity: ticket }
+        annotations:
+          summary: "Master {{ $labels.instance }} cannot write its backups; run mesoraft status."
+          runbook: "docs/operating/troubleshooting.md#backups-fail"
 
       - alert: MesoraftBackupOld
         expr: mesoraft_backup_age_seconds > 2 * mesoraft_backup_interval_seconds

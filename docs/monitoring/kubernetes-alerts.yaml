@@ -21,7 +21,7 @@ groups:
 
       - alert: MesoraftKubernetesMemberDown
         expr: mesoraft_kubernetes_cluster_members_healthy < mesoraft_kubernetes_cluster_members_wanted
-        for: 30m
+        for: 8m
         labels: { severity: ticket }
         annotations:
           summary: "A control plane member of {{ $labels.name }} is not healthy."

@@ -1,13 +1,17 @@
 //! `mesoraft status`: who leads, how the replicas stand, and what runs; for people and for monitoring.
 
 use std::process::ExitCode;
+use std::time::{Duration, Instant};
 
 use cli_status::Report;
 use client::MasterList;
 
 use crate::credential::CredentialFlag;
+use crate::duration::MesosDuration;
 use crate::flags::Declaration;
 use crate::output::{Form, complain, say, say_json};
+
+const WAIT_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Flags of `status`.
 #[derive(Debug, clap::Args)]
@@ -20,6 +24,10 @@ pub(crate) struct Args {
     #[command(flatten)]
     credential: CredentialFlag,
 
+    /// Wait until the cluster is healthy, for five minutes or this long
+    #[arg(long, value_name = "DURATION", num_args = 0..=1, require_equals = true, default_missing_value = "5mins")]
+    wait: Option<MesosDuration>,
+
     /// Output format
     #[arg(short = 'o', long = "output", value_name = "FORMAT", default_value = "table")]
     output: Form,
@@ -29,18 +37,20 @@ pub(crate) struct Args {
 /// cannot be found out.
 pub(crate) fn main(args: Args) -> anyhow::Result<ExitCode> {
     let report = super::run_command(async {
-        let look = async |masters| {
-            let masters = args.credential.for_masters(masters)?;
-            Ok(cli_status::look(&masters, &masters.seams()).await)
-        };
-        let report: Report = look(args.master.clone()).await?;
-        // An identity's list can be a minute old, and a master that has left since would be reported as down.
-        if report.misses_a_master()
-            && let Some(remaining) = args.credential.remaining_masters(&args.master).await
-        {
-            return look(remaining).await;
+        let (began, mut told) = (Instant::now(), Vec::new());
+        loop {
+            let report = look(&args).await?;
+            if report.exit_code() == 0 || args.wait.is_none_or(|wait| began.elapsed() >= wait.0) {
+                return Ok(report);
+            }
+            // Many texts have a number that changes with every look.
+            let gist = |problem: &str| problem.replace(|it: char| it.is_ascii_digit(), "");
+            for problem in report.problems.iter().filter(|it| !told.contains(&gist(it))) {
+                complain(&format!("waiting: {problem}"));
+            }
+            told = report.problems.iter().map(|it| gist(it)).collect();
+            tokio::time::sleep(WAIT_INTERVAL).await;
         }
-        Ok(report)
     })?;
     match args.output {
         Form::Json => say_json(&report)?,
@@ -48,4 +58,19 @@ pub(crate) fn main(args: Args) -> anyhow::Result<ExitCode> {
     }
     report.findings().iter().for_each(|line| complain(line));
     Ok(ExitCode::from(report.exit_code()))
+}
+
+async fn look(args: &Args) -> anyhow::Result<Report> {
+    let look_at = async |masters| {
+        let masters = args.credential.for_masters(masters)?;
+        anyhow::Ok(cli_status::look(&masters, &masters.seams()).await)
+    };
+    let report = look_at(args.master.clone()).await?;
+    // An identity's list can be a minute old, and a master that has left since would be reported as down.
+    if report.misses_a_master()
+        && let Some(remaining) = args.credential.remaining_masters(&args.master).await
+    {
+        return look_at(remaining).await;
+    }
+    Ok(report)
 }

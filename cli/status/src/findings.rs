@@ -46,7 +46,10 @@ pub(super) fn problems(replicas: &[Replica], reported: &[(String, Finding)]) -> 
     let degrading = reported.iter().filter(|(_, it)| it.degrades).filter_map(|(name, it)| {
         let row = replicas.iter().position(|replica| replica.address == *name);
         let is_removed = row.is_some_and(|row| replicas[row].role == "removed");
-        let finding = reworded(it, format!("master {name}: {}", it.text));
+        let finding = match it.node_id {
+            Some(_) => reworded(it, format!("master {name}: {}", it.text)),
+            None => it.clone(),
+        };
         (!is_removed).then_some((row.unwrap_or(usize::MAX), finding))
     });
     let mut problems = Vec::from_iter(errors.chain(degrading));

@@ -197,7 +197,13 @@ impl Report {
             problems.insert(0, Finding::problem(FindingKind::NoLeader, text));
         }
         let fleet = match fleet {
-            Ok(fleet) => Some(fleet),
+            Ok(fleet) => {
+                // Agents that have yet to return from a failover are no reason to look.
+                let text = "warning: no agent is active, so no task can be launched";
+                let lacks_agents = fleet.agents_active + fleet.agents_recovered == 0;
+                notes.extend(lacks_agents.then(|| Finding::warning(FindingKind::AgentsImpaired, text.to_owned())));
+                Some(fleet)
+            }
             Err(Unseen::Refused(reason)) => {
                 let text = format!("agents and tasks are not shown: {reason}");
                 notes.push(Finding::warning(FindingKind::Incomplete, text));

@@ -86,6 +86,7 @@ const BLOCKS: &[(&str, &str, usize, Coverage)] = &[
     ("troubleshooting.md", "Troubleshooting", 1, Run(Test::Remedies)),
     ("troubleshooting.md", "No leader", 1, Run(Test::Remedies)),
     ("troubleshooting.md", "A master is down", 1, Run(Test::Remedies)),
+    ("troubleshooting.md", "The cluster is degraded", 1, Run(Test::Remedies)),
     ("troubleshooting.md", "No failover is possible", 1, Run(Test::Remedies)),
     ("troubleshooting.md", "The number of voters is even", 1, Run(Test::Remedies)),
     ("troubleshooting.md", "Masters cannot reach each other", 1, Run(Test::Remedies)),

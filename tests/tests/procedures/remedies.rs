@@ -11,8 +11,9 @@ const PAGE: &str = "troubleshooting.md";
 const MASTER: &str = "m1";
 
 /// Entries whose commands only inspect, or whose faults `health` and `availability` inject, with a part of their output.
-const WITHOUT_FAULT: [(&str, &str); 14] = [
+const WITHOUT_FAULT: [(&str, &str); 15] = [
     ("Troubleshooting", "healthy"),
+    ("The cluster is degraded", "healthy"),
     ("Masters cannot reach each other", "leader"),
     ("A master is unfit to lead", "active"),
     ("Elections are frequent", "leaderless_micros"),

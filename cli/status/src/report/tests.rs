@@ -41,7 +41,11 @@ fn failed(text: &str) -> Unseen {
 }
 
 fn report(replicas: Vec<Replica>) -> Report {
-    Report::new(replicas, Ok(Fleet::default()), None, Ok(Vec::new()))
+    let fleet = Fleet {
+        agents_active: 1,
+        ..Fleet::default()
+    };
+    Report::new(replicas, Ok(fleet), None, Ok(Vec::new()))
 }
 
 #[test]

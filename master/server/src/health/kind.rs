@@ -116,6 +116,9 @@ pub enum FindingKind {
     Joining,
     #[strum(props(topic = "frameworks-are-not-isolated"))]
     Isolation,
+    /// A managed cluster lacks members, or its manager.
+    #[strum(props(topic = "a-kubernetes-cluster-is-degraded"))]
+    Kubernetes,
     /// Of a later release.
     Unknown,
 }
@@ -195,6 +198,7 @@ impl FindingKind {
             K::CertificateDefect | K::CertificateWarning => {
                 "Replace the certificate files; they are reloaded without a restart."
             }
+            K::Kubernetes => "Take no further server down until it has recovered.",
             K::NoOffers => "Check its capabilities, roles and constraints.",
             K::SettingsDiffer | K::Zone | K::SettingMistake => "Check the masters' flags.",
             _ => "",

@@ -6,6 +6,7 @@
 
 mod finding;
 mod kind;
+mod kubernetes;
 mod monitor;
 pub(crate) mod rejected_subscriptions;
 mod report;

@@ -36,7 +36,13 @@ pub(crate) fn own(context: &Context, rights: Option<&Rights>) -> Vec<Finding> {
         .chain(incomplete.map(|text| Finding::problem(FindingKind::IncompleteRestore, text)))
         .chain(rights.into_iter().flat_map(|rights| warnings(context, rights)));
     let node_id = Some(context.config.node_id);
-    all.map(|it| Finding { node_id, ..it }).collect()
+    // They are about no master, and a follower's copy of the store may be old.
+    let of_kubernetes = status
+        .is_leader()
+        .then(|| super::kubernetes::problems(context.published.load().registry.zookeeper(), rights));
+    all.map(|it| Finding { node_id, ..it })
+        .chain(of_kubernetes.into_iter().flatten())
+        .collect()
 }
 
 fn warnings(context: &Context, rights: &Rights) -> Vec<Finding> {

@@ -25,6 +25,10 @@ pub(crate) fn collect(context: &Context) -> Vec<Sample> {
     // A count names nobody, so it needs no rights.
     let own = reported::own(context, Some(&Rights::default()));
     let all = Vec::from_iter(own.iter().chain(&verdict.findings));
+    push(
+        "health/degraded".to_owned(),
+        f64::from(all.iter().any(|finding| finding.degrades)),
+    );
     for topic in std::collections::BTreeSet::from_iter(Kind::topics()) {
         let count = all.iter().filter(|finding| finding.kind.topic() == topic).count();
         push(format!("health/{topic}/findings"), count as f64);

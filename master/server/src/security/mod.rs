@@ -7,6 +7,7 @@ pub(crate) mod authentication;
 pub(crate) mod drivers;
 pub(crate) mod exposure;
 pub(crate) mod identities;
+pub(crate) mod kubernetes;
 pub(crate) mod migration;
 pub(crate) mod secrets;
 pub(crate) mod spare_connections;

@@ -16,34 +16,9 @@ use crate::http::shared::answer::{Parameters, json};
 use crate::http::shared::caller::Caller;
 use crate::http::shared::limits;
 use crate::http::shared::state::confirm_lead;
+use crate::security::kubernetes::{Need, ROOT, is_met, may_view, needs_to_view, on_roles};
 
 const ACCESS_BYTES_MAX: usize = 64 << 10;
-/// The user of a cluster's tasks.
-const ROOT: Option<&str> = Some("root");
-
-/// An ACL action and its object; `None` stands for all objects.
-type Need<'a> = (Action, Option<&'a str>);
-
-fn is_met(rights: &Rights, (action, object): Need<'_>) -> bool {
-    match object {
-        Some(_) => rights.allows(action, object),
-        None => rights.allows_all(action),
-    }
-}
-
-/// Without `roles`, they are unknown and could be any.
-fn on_roles(action: Action, roles: &[String]) -> impl Iterator<Item = Need<'_>> {
-    let objects = roles
-        .iter()
-        .map(|role| Some(role.as_str()))
-        .chain(roles.is_empty().then_some(None));
-    objects.map(move |object| (action, object))
-}
-
-/// A status names frameworks and tasks, and quotes their messages.
-fn needs_to_view(roles: &[String]) -> impl Iterator<Item = Need<'_>> {
-    on_roles(Action::ViewRoles, roles).chain([(Action::ViewFrameworks, ROOT), (Action::ViewTasks, ROOT)])
-}
 
 /// The manager acts under its own principal, so a caller needs the rights to do the same directly. Otherwise permissive ACLs that
 /// predate the manager would not restrict it.
@@ -93,7 +68,7 @@ pub(crate) fn overview(context: &Context, rights: &Rights) -> Result<Overview, A
     overview.managers.dedup();
     for (_, node) in tree.children(STATUSES) {
         let status: Status = decode(STATUSES, node)?;
-        if needs_to_view(&status.roles).all(|need| is_met(rights, need)) {
+        if may_view(rights, &status.roles) {
             overview.details.insert(status.name.clone(), status.details.clone());
             overview.clusters.push(status);
         }

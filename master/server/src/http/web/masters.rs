@@ -302,10 +302,10 @@ pub(super) fn warnings(responses: &Responses) -> Vec<Problem> {
 
 fn problem(finding: &Finding, reported_by: &[String]) -> Problem {
     let advice = finding.kind.advice();
-    let page = if finding.kind == FindingKind::NoOffers {
-        path::WHY_NOT
-    } else {
-        path::MASTERS
+    let page = match finding.kind {
+        FindingKind::NoOffers => path::WHY_NOT,
+        FindingKind::Kubernetes => path::KUBERNETES,
+        _ => path::MASTERS,
     };
     let source = match reported_by {
         [] => None,
