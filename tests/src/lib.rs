@@ -17,6 +17,7 @@ pub mod kube;
 pub mod master;
 pub mod network;
 pub mod node;
+pub mod page;
 pub mod pki;
 pub mod processes;
 pub mod relay;

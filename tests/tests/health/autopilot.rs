@@ -4,11 +4,11 @@ use std::fs;
 
 use anyhow::{Result, ensure};
 use cluster_tests::cluster::PATIENCE;
+use cluster_tests::page::section;
 use cluster_tests::wait::wait_until;
 
 use super::damage::{data, run};
 use super::{ALL, secured_cluster, shows, status_becomes};
-use crate::procedures::page::section;
 
 #[test]
 fn a_pause_holds_back_a_repair_and_every_surface_shows_both() -> Result<()> {

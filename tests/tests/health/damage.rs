@@ -8,12 +8,12 @@ use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
 use cluster_tests::cluster::{Cluster, PATIENCE, binary};
+use cluster_tests::page::{edit, section};
 use cluster_tests::relay::{self, LEARNER};
 use cluster_tests::wait::{wait_for, wait_until};
 use cluster_tests::zookeeper::{self, Request, Session};
 
 use super::{ALL, shows, status_becomes};
-use crate::procedures::page::{edit, section};
 
 /// Together more than a half of the journal holds, so the first values are in sled and the last ones only in the journal.
 const VALUES: u8 = 80;

@@ -5,11 +5,11 @@ use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
 use cluster_tests::cluster::Cluster;
+use cluster_tests::page::section;
 use cluster_tests::zookeeper;
 
 use super::damage::{data, restore, run, serves, session, write};
 use super::{ALL, status_becomes};
-use crate::procedures::page::section;
 
 /// Three masters with two values. The first is stopped, and `image` is its directory from when it was alone.
 fn grown() -> Result<Cluster> {

@@ -3,9 +3,9 @@
 //! Stand-ins: `curl` for the browser and for Prometheus, which `web_ui` and `prometheus` run, and HAProxy for `ssh -L`.
 
 use anyhow::{Result, ensure};
+use cluster_tests::page::{edit, section};
 
 use crate::procedures::coverage::Test;
-use crate::procedures::page::{edit, section};
 use crate::procedures::site::{self, AGENTS, Kept, LAPTOP, Site};
 
 const TASK: &str = "run --resources='cpus:0.1;mem:16'";

@@ -1,9 +1,9 @@
 //! agents.md.
 
 use anyhow::{Result, ensure};
+use cluster_tests::page::{edit, section};
 
 use crate::procedures::coverage::Test;
-use crate::procedures::page::{edit, section};
 use crate::procedures::site::{self, AGENTS, Kept, LAPTOP, Site};
 
 const WEB_7: [&str; 1] = ["web-7"];

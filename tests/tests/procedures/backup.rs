@@ -1,11 +1,11 @@
 //! backup.md and damage.md.
 
 use anyhow::{Result, ensure};
+use cluster_tests::page::section;
 
 use crate::procedures::coverage::Test;
 use crate::procedures::installed::token_in;
 use crate::procedures::masters::rolling_restart;
-use crate::procedures::page::section;
 use crate::procedures::site::{self, AGENTS, Kept, MASTER_LIST, MASTERS, Site};
 
 const LOG: &str = "/var/lib/mesoraft/replicated_log";

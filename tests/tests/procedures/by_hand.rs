@@ -1,11 +1,11 @@
 //! by-hand.md: flags in place of `init` and `join`, certificates without addresses, and replaced masters.
 
 use anyhow::{Result, ensure};
+use cluster_tests::page::{edit, section};
 
 use crate::procedures::access::{drop_packets, kill_service, run_task, start_service};
 use crate::procedures::coverage::Test;
 use crate::procedures::masters::{leader_last, wait_for_member};
-use crate::procedures::page::{edit, section};
 use crate::procedures::site::{self, AGENTS, Kept, LAPTOP, MASTER_LIST, MASTERS, Site};
 
 const PAGE: &str = "by-hand.md";

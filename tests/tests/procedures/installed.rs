@@ -2,9 +2,9 @@
 //! identities.
 
 use anyhow::{Context, Result};
+use cluster_tests::page::{edit, section};
 
 use crate::procedures::framework::Framework;
-use crate::procedures::page::{edit, section};
 use crate::procedures::site::{AGENTS, Kept, LAPTOP, MASTER_LIST, MASTERS, Site};
 
 /// The first token in the output of a command.

@@ -2,10 +2,10 @@
 
 use anyhow::{Result, ensure};
 use cluster_tests::cluster::binary;
+use cluster_tests::page::{edit, section};
 use cluster_tests::releases::previous_binary;
 
 use crate::procedures::coverage::Test;
-use crate::procedures::page::{edit, section};
 use crate::procedures::site::{self, AGENTS, Kept, MASTER_LIST, MASTERS, Site};
 
 /// Restarts one master at a time, with the leader last.

@@ -3,11 +3,11 @@
 //! Stand-ins: a mesoraft master and agents for those of Apache Mesos. `identities::apache_migration` runs the real ones.
 
 use anyhow::{Result, ensure};
+use cluster_tests::page::{edit, section};
 
 use crate::procedures::by_hand;
 use crate::procedures::coverage::Test;
 use crate::procedures::installed::token_in;
-use crate::procedures::page::{edit, section};
 use crate::procedures::site::{self, AGENTS, Kept, MASTER_LIST, MASTERS, Site};
 
 const PAGE: &str = "migrating-from-mesos.md";

@@ -14,7 +14,6 @@ mod installed;
 mod machine;
 mod masters;
 mod migration;
-pub(crate) mod page;
 mod remedies;
 mod site;
 mod workloads;

@@ -1,9 +1,9 @@
 //! troubleshooting.md: `status` refers to the entry for a fault, and the entry's commands end it.
 
 use anyhow::{Result, ensure};
+use cluster_tests::page::section;
 
 use crate::procedures::coverage::Test;
-use crate::procedures::page::section;
 use crate::procedures::site::{self, AGENTS, Kept, MASTER_LIST, Site};
 
 const PAGE: &str = "troubleshooting.md";

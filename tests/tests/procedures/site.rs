@@ -15,6 +15,7 @@ use std::process::{Command, ExitStatus};
 use anyhow::{Context, Result, ensure};
 use cluster_tests::cluster::PATIENCE;
 use cluster_tests::node::Node;
+use cluster_tests::page::section;
 use cluster_tests::wait::{wait_for_slowly, wait_until};
 use cluster_tests::{network, processes};
 use nix::sys::signal::Signal;
@@ -23,7 +24,6 @@ use serde_json::json;
 use crate::procedures::coverage::{self, Test};
 use crate::procedures::framework::Framework;
 use crate::procedures::machine::{self, Machine};
-use crate::procedures::page::section;
 
 pub(crate) const MASTERS: [&str; 3] = ["m1", "m2", "m3"];
 pub(crate) const AGENTS: [&str; 2] = ["web-7", "web-8"];

@@ -2,12 +2,12 @@
 
 use anyhow::{Result, ensure};
 use cluster_tests::cluster::PATIENCE;
+use cluster_tests::page::{edit, section};
 use cluster_tests::terminal::Terminal;
 use nix::sys::signal::Signal;
 
 use crate::procedures::coverage::Test;
 use crate::procedures::framework::Framework;
-use crate::procedures::page::{edit, section};
 use crate::procedures::site::{self, AGENTS, Kept, LAPTOP, Site};
 
 #[test]

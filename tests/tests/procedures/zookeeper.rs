@@ -6,13 +6,13 @@
 use anyhow::{Result, ensure};
 use cluster_tests::cluster::{PATIENCE, binary};
 use cluster_tests::node::Node;
+use cluster_tests::page::{edit, section};
 use cluster_tests::wait::wait_for;
 use cluster_tests::zookeeper::Session;
 use cluster_tests::zookeeper::wire::mode;
 
 use crate::procedures::coverage::Test;
 use crate::procedures::masters::{change_each, wait_for_member};
-use crate::procedures::page::{edit, section};
 use crate::procedures::site::{self, AGENTS, Kept, MASTER_LIST, Site};
 
 const PAGE: &str = "zookeeper-store.md";

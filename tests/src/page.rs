@@ -11,24 +11,27 @@ const DATA_LANGUAGES: [&str; 5] = ["json", "nginx", "text", "toml", "yaml"];
 
 thread_local! {
     /// Page, heading and number of each block that this thread's test has taken.
-    pub(crate) static TAKEN: RefCell<BTreeSet<(String, String, usize)>> = RefCell::default();
+    pub static TAKEN: RefCell<BTreeSet<(String, String, usize)>> = RefCell::default();
 }
 
-pub(crate) fn directory() -> PathBuf {
+/// The directory of the pages.
+pub fn directory() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/operating")
 }
 
 /// The text between two headings of any level.
 #[derive(Default)]
-pub(crate) struct Section {
+pub struct Section {
     page: String,
-    pub(crate) heading: String,
+    /// Without its marks.
+    pub heading: String,
     prose: String,
     blocks: Vec<String>,
     data: Vec<String>,
 }
 
-pub(crate) fn parse(page: &str, text: &str) -> Vec<Section> {
+/// Splits the text of a page.
+pub fn parse(page: &str, text: &str) -> Vec<Section> {
     let (mut sections, mut current, mut lines) = (Vec::new(), Section::default(), text.lines());
     while let Some(line) = lines.next() {
         if let Some(language) = line.trim_start().strip_prefix("```") {
@@ -53,36 +56,39 @@ pub(crate) fn parse(page: &str, text: &str) -> Vec<Section> {
     sections
 }
 
-pub(crate) fn sections(page: &str) -> Result<Vec<Section>> {
+/// All those of a page, such as `masters.md`.
+pub fn sections(page: &str) -> Result<Vec<Section>> {
     let text = std::fs::read_to_string(directory().join(page)).with_context(|| format!("cannot read {page}"))?;
     Ok(parse(page, &text))
 }
 
-pub(crate) fn section(page: &str, heading: &str) -> Result<Section> {
+/// The first one with this heading.
+pub fn section(page: &str, heading: &str) -> Result<Section> {
     let found = sections(page)?.into_iter().find(|section| section.heading == heading);
     found.with_context(|| format!("{page} has no section '{heading}'"))
 }
 
 impl Section {
-    pub(crate) fn block_count(&self) -> usize {
+    /// The number of its shell blocks.
+    pub fn block_count(&self) -> usize {
         self.blocks.len()
     }
 
     /// A whole shell block, counted from 0.
-    pub(crate) fn block(&self, number: usize) -> Result<String> {
+    pub fn block(&self, number: usize) -> Result<String> {
         TAKEN.with_borrow_mut(|taken| taken.insert((self.page.clone(), self.heading.clone(), number)));
         let block = self.blocks.get(number).cloned();
         block.with_context(|| format!("'{}' has no block {number}", self.heading))
     }
 
     /// A block in one of the [`DATA_LANGUAGES`], counted from 0.
-    pub(crate) fn data(&self, number: usize) -> Result<String> {
+    pub fn data(&self, number: usize) -> Result<String> {
         let block = self.data.get(number).cloned();
         block.with_context(|| format!("'{}' has no data block {number}", self.heading))
     }
 
     /// The commands of a block, for tests that act between them. Fails if the block has gained or lost one.
-    pub(crate) fn commands<const N: usize>(&self, number: usize) -> Result<[String; N]> {
+    pub fn commands<const N: usize>(&self, number: usize) -> Result<[String; N]> {
         let block = self.block(number)?.replace("\\\n", "");
         let commands: Vec<String> = block.lines().map(str::to_owned).collect();
         commands
@@ -91,14 +97,14 @@ impl Section {
     }
 
     /// The first inline code that starts with `start`.
-    pub(crate) fn inline(&self, start: &str) -> Result<String> {
+    pub fn inline(&self, start: &str) -> Result<String> {
         let mut spans = self.prose.split('`').skip(1).step_by(2);
         let found = spans.find(|span| span.starts_with(start)).map(str::to_owned);
         found.with_context(|| format!("'{}' does not mention `{start}`", self.heading))
     }
 
     /// The command for a table's synopsis, such as `agents gone AGENT [--yes]`, with only these of its optional parts.
-    pub(crate) fn synopsis(&self, start: &str, options: &[&str]) -> Result<String> {
+    pub fn synopsis(&self, start: &str, options: &[&str]) -> Result<String> {
         let mut synopsis = self.inline(start)?;
         for option in options {
             synopsis = edit(&synopsis, &format!("[{option}]"), option)?;
@@ -109,7 +115,7 @@ impl Section {
 }
 
 /// Changes a command as the page's prose says. Fails if the command no longer has that part.
-pub(crate) fn edit(command: &str, from: &str, to: &str) -> Result<String> {
+pub fn edit(command: &str, from: &str, to: &str) -> Result<String> {
     ensure!(command.contains(from), "no '{from}' in: {command}");
     Ok(command.replace(from, to))
 }
