@@ -18,7 +18,7 @@ use crate::disk::{self, Space, if_present};
 use crate::spec::{ProcessSpec, VolumeSource, is_supervised, names};
 use crate::store::layout::SET_ASIDE;
 use crate::store::{Files, Layout, LocalFiles};
-pub use orphans::{agent_id, orphaned_volumes};
+pub use orphans::{agent_id, orphaned_volumes, volume_roots};
 
 /// Begins the name of a volume that is being filled, which ends with the name of its process.
 pub(crate) const UNFINISHED: &str = ".new-";

@@ -62,6 +62,8 @@ enum Command {
     Join(commands::setup::join::Args),
     /// Take this machine out of its cluster: drain its agent, remove its master, and stop both
     Leave(commands::setup::leave::Args),
+    /// Take a lost machine out of its cluster: its master, agent, identities, Kubernetes node and maintenance window
+    Retire(commands::retire::Args),
     /// Run one master replica
     Master(Box<commands::master::Args>),
     /// Run one agent
@@ -207,6 +209,7 @@ pub fn main() -> ExitCode {
         Command::Autopilot(args) => commands::autopilot::main(args),
         Command::Init(args) => commands::setup::init::main(args),
         Command::Join(args) => commands::setup::join::main(args),
+        Command::Retire(args) => commands::retire::main(args),
         Command::Leave(args) => commands::setup::leave::main(args),
         Command::Tokens(args) => commands::tokens::main(args),
         Command::Identities(args) => commands::identities::main(args),

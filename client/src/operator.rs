@@ -94,6 +94,7 @@ pub struct Operator {
     encoding: Encoding,
     leader: Arc<Mutex<Option<String>>>,
     limit: Duration,
+    is_forced: bool,
 }
 
 /// One HTTP request of the operator API.
@@ -117,6 +118,7 @@ impl Operator {
             encoding,
             leader: Arc::default(),
             limit: OPERATOR_TIMEOUT,
+            is_forced: false,
         }
     }
 
@@ -125,6 +127,13 @@ impl Operator {
     #[must_use]
     pub fn with_limit(mut self, limit: Duration) -> Self {
         self.limit = limit;
+        self
+    }
+
+    /// Sets whether a drain or a maintenance goes ahead although it costs the masters or a Kubernetes cluster their quorum.
+    #[must_use]
+    pub fn with_force(mut self, is_forced: bool) -> Self {
+        self.is_forced = is_forced;
         self
     }
 
@@ -159,8 +168,9 @@ impl Operator {
     }
 
     async fn call_first(&self, first: Option<String>, call: Call) -> Result<Response, OperatorError> {
+        let query = if self.is_forced { "?force=true" } else { "" };
         let question = Question {
-            path: OPERATOR_PATH,
+            path: &format!("{OPERATOR_PATH}{query}"),
             body: Some(self.encoding.encode(&call)),
             repeatable: is_read(call.r#type()),
         };

@@ -1,5 +1,5 @@
 # Prometheus alerting rules. The annotation `runbook` names the entry of the manual for each alert.
-# The rules expect every master to be scraped under the job name `mesoraft`.
+# The rules expect the jobs `mesoraft` for the masters, and `mesoraft-relay`, `mesoraft-agent` and `mesoraft-manager`.
 groups:
   - name: mesoraft
     rules:
@@ -13,7 +13,7 @@ groups:
 
       # Also whatever has no alert of its own.
       - alert: MesoraftDegraded
-        expr: max(mesoraft_health_degraded) > 0
+        expr: max(mesoraft_health_degraded{job="mesoraft"}) > 0
         for: 8m
         labels: { severity: ticket }
         annotations:
@@ -21,7 +21,7 @@ groups:
           runbook: "docs/operating/troubleshooting.md#the-cluster-is-degraded"
 
       - alert: MesoraftNoSpareMaster
-        expr: count(up{job="mesoraft"} == 1) <= floor(max(mesoraft_raft_voters) / 2) + 1
+        expr: count(up{job="mesoraft"} == 1) <= floor(max(mesoraft_raft_voters{job="mesoraft"}) / 2) + 1
         for: 2m
         labels: { severity: page }
         annotations:
@@ -29,7 +29,7 @@ groups:
           runbook: "docs/operating/troubleshooting.md#a-master-is-down"
 
       - alert: MesoraftNoFailover
-        expr: max(mesoraft_raft_health_findings{kind="no_failover"}) > 0
+        expr: max(mesoraft_raft_health_findings{job="mesoraft", kind="no_failover"}) > 0
         for: 2m
         labels: { severity: page }
         annotations:
@@ -45,7 +45,7 @@ groups:
           runbook: "docs/operating/troubleshooting.md#masters-cannot-reach-each-other"
 
       - alert: MesoraftMasterUnfit
-        expr: max by (peer) (mesoraft_raft_peer_unfit) > 0
+        expr: max by (peer) (mesoraft_raft_peer_unfit{job="mesoraft"}) > 0
         for: 1m
         labels: { severity: page }
         annotations:
@@ -74,6 +74,14 @@ groups:
         annotations:
           summary: "Master {{ $labels.instance }} is not responding."
           runbook: "docs/operating/troubleshooting.md#a-master-is-down"
+
+      - alert: MesoraftServiceDown
+        expr: up{job=~"mesoraft-(relay|agent|manager)"} == 0
+        for: 5m
+        labels: { severity: ticket }
+        annotations:
+          summary: "The {{ $labels.job }} at {{ $labels.instance }} is not responding."
+          runbook: "docs/operating/troubleshooting.md#a-service-is-down"
 
       - alert: MesoraftDiskFull
         expr: mesoraft_raft_disk_full == 1
@@ -116,14 +124,14 @@ groups:
         expr: mesoraft_tls_certificate_defects > 0
         labels: { severity: page }
         annotations:
-          summary: "Peers reject the {{ $labels.port }} certificate of master {{ $labels.instance }}."
+          summary: "Peers reject the {{ $labels.port }} certificate of {{ $labels.instance }}."
           runbook: "docs/operating/troubleshooting.md#a-certificate-is-rejected"
 
       - alert: MesoraftCertificateExpiring
         expr: mesoraft_tls_certificates_expiring > 0
         labels: { severity: ticket }
         annotations:
-          summary: "A {{ $labels.port }} certificate or CA of master {{ $labels.instance }} expires soon."
+          summary: "A {{ $labels.port }} certificate or CA of {{ $labels.instance }} expires soon."
           runbook: "docs/operating/troubleshooting.md#a-certificate-needs-renewal"
 
       - alert: MesoraftPeerCertificateExpiring
@@ -139,7 +147,7 @@ groups:
         for: 5m
         labels: { severity: ticket }
         annotations:
-          summary: "Master {{ $labels.instance }} rejects its new {{ $labels.port }} certificate files; fix them before it restarts."
+          summary: "{{ $labels.instance }} rejects its new {{ $labels.port }} certificate files; fix them before it restarts."
           runbook: "docs/operating/troubleshooting.md#a-certificate-needs-renewal"
 
       - alert: MesoraftMasterLags

@@ -34,11 +34,21 @@ pub fn orphaned_volumes(work_dir: &Path) -> io::Result<Vec<Item>> {
     Ok(resolve(directories)?.difference(&known).map(item).collect())
 }
 
-fn volume_directories(layout: &Layout) -> io::Result<Vec<PathBuf>> {
+/// The directories with the persistent volumes, one for each further disk that the agent of this work directory has had.
+pub fn volume_roots(work_dir: &Path) -> io::Result<Vec<PathBuf>> {
+    roots_on_disks(&Layout::new(work_dir.to_owned()))
+}
+
+fn roots_on_disks(layout: &Layout) -> io::Result<Vec<PathBuf>> {
     let (agent, identity): (AgentRecord, IdentityRecord) = (read(&layout.agent())?, read(&layout.identity())?);
     let registered = agent.info.iter().flat_map(|info| &info.resources).filter_map(disk_root);
-    let disks = registered.chain(identity.disks.iter().map(String::as_str)).chain([""]);
-    let mut directories: Vec<PathBuf> = disks.map(|disk| layout.persistent_volumes(disk)).collect();
+    let disks = BTreeSet::from_iter(registered.chain(identity.disks.iter().map(String::as_str)));
+    Ok(disks.iter().map(|disk| layout.persistent_volumes(disk)).collect())
+}
+
+fn volume_directories(layout: &Layout) -> io::Result<Vec<PathBuf>> {
+    let mut directories = roots_on_disks(layout)?;
+    directories.push(layout.persistent_volumes(""));
     for _level in ["role", "id"] {
         let below = directories.iter().map(|directory| LocalFiles.list(directory));
         directories = below.collect::<io::Result<Vec<_>>>()?.concat();

@@ -227,9 +227,9 @@ impl Revoke {
         ))
         .join(", ");
         let agents = found.iter().filter(|it| it.role == Role::Agent);
-        let addresses = Vec::from_iter(agents.filter_map(|it| Some(it.address?.to_string())));
+        let addresses = std::collections::BTreeSet::from_iter(agents.filter_map(|it| Some(it.address?.to_string())));
         if !addresses.is_empty() {
-            super::departure::warn(&masters, false, |_, ip| addresses.iter().any(|it| it == ip)).await;
+            super::departure::warn(&masters, false, |_, ip| addresses.contains(ip)).await;
         }
         ensure!(
             self.yes || question::is_agreed(&format!("Revoke {name} ({names})?")),
@@ -250,6 +250,12 @@ impl Revoke {
             .enrollment(&Call::Revoke(found.iter().map(|it| it.id.clone()).collect()))
             .await??;
         say(&format!("revoked {name} ({names})"));
+        for address in addresses {
+            say(&format!(
+                "its agent counts as unreachable until it joins again. If the machine is lost, run `mesoraft retire {address}`, \
+                 which includes `agents gone`"
+            ));
+        }
         ensure!(
             in_file.is_empty(),
             "{} can still log in with a secret in the masters' --credentials; remove that too",

@@ -26,6 +26,7 @@ pub(crate) mod master;
 pub(crate) mod members;
 pub(crate) mod migration;
 pub(crate) mod quota;
+pub(crate) mod retire;
 pub(crate) mod roles;
 pub(crate) mod run;
 pub(crate) mod setup;

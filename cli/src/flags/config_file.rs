@@ -9,7 +9,7 @@ use clap::Command;
 use crate::identity::IdentityDir;
 
 /// The commands that read it. What a service does must not depend on a home directory.
-const COMMANDS: [&str; 22] = [
+const COMMANDS: [&str; 23] = [
     "agents",
     "api",
     "autopilot",
@@ -23,6 +23,7 @@ const COMMANDS: [&str; 22] = [
     "members",
     "migration",
     "quota",
+    "retire",
     "roles",
     "run",
     "snapshot",

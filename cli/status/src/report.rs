@@ -236,7 +236,7 @@ impl Report {
             leader: leader.map(|leader| leader.address).or(named.filter(|_| is_hidden)),
             voters: quorum.voters,
             quorum: quorum.needed,
-            healthy_voters: assessment.ready as u64,
+            healthy_voters: assessment.ready.len() as u64,
             failures_tolerated: assessment.failure_tolerance as u64,
             survives_leader_loss: assessment.survives_leader_loss,
             replicas: [replicas, strangers].concat(),

@@ -62,6 +62,9 @@ pub struct Standing {
     pub has_obsolete_data: bool,
     /// It is, or replaces, a master that votes.
     pub is_voter: bool,
+    /// It is a manager's, and the cluster has managers.
+    #[serde(default)]
+    pub is_usual: bool,
 }
 
 /// Of the identity of a [`Claim`].

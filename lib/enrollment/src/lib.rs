@@ -26,7 +26,7 @@ pub use directory::Directory;
 pub use frameworks::{EXECUTOR_TOKENS_LABEL, FrameworkUpdate, ISOLATION_LABEL, RESTRICTED, ZNODE};
 pub use join_token::JoinToken;
 pub use migration::{Migration, MigrationProgress, is_restriction};
-pub use protocol::{Admission, Bundle, Call, Certificates, Issuer, Join, Overview, Pems, Review, Trust};
+pub use protocol::{Admission, Bundle, Call, Certificates, Issuer, Join, Overview, Pems, Retirement, Review, Trust};
 pub use records::{Authority, Cause, Identity, Placement, Record, Role, Token};
 pub use secrets::Secrets;
 

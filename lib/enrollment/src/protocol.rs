@@ -100,6 +100,8 @@ pub enum Call {
     FinishMigration(bool),
     /// A manager: the keys of its backups, 32 bytes each, which are derived from `--secrets_key`. The first encrypts.
     BackupKeys,
+    /// An operator, with the address of a machine that is lost: [`Retirement`].
+    Retire(Ipv4Addr),
 }
 
 impl Call {
@@ -360,6 +362,19 @@ pub struct Review {
     pub acls: Option<String>,
     /// It starts no further requests, but its streams continue.
     pub has_expired: bool,
+}
+
+/// What a lost machine had, and has no longer.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct Retirement {
+    /// The node ids of its masters.
+    pub members: Vec<u64>,
+    /// The ids of its agents.
+    pub agents: Vec<String>,
+    /// Those of its identities.
+    pub principals: BTreeSet<String>,
+    /// Whether it was in the maintenance schedule.
+    pub was_scheduled: bool,
 }
 
 /// The state of the authority.

@@ -41,7 +41,7 @@ fn keep_backup(servers: &Servers, masters: &[usize], service: &str, name: &str) 
             .find_map(|it| servers.run(*it, &copy).ok())
             .context("there is none")
     })?;
-    eventually("the masters are healthy", || servers.run(masters[0], "mesoraft status")).map(drop)
+    servers.run(masters[0], "mesoraft status --wait").map(drop)
 }
 
 /// Joins a relay as the page says, and starts Singularity beside it.
@@ -121,9 +121,7 @@ fn come_back(servers: &mut Servers, new: &[usize], snapshot: &str, backup: &str)
 
     let identities = servers.run(first, "mesoraft identities list")?;
     for lost in (1..=RELAY).map(Servers::ip).filter(|it| identities.contains(it)) {
-        let has_agent = servers.run(first, &format!("mesoraft agents show {lost}")).is_ok();
-        let commands = retire.lines().filter(|it| has_agent || !it.contains("agents gone"));
-        servers.run(first, &Vec::from_iter(commands).join("\n").replace("10.0.0.1", &lost))?;
+        servers.run(first, &retire.replace("10.0.0.1", &lost))?;
     }
     servers.run(first, &kubernetes.replace("--yes", "--yes --timeout=10mins"))?;
 

@@ -18,4 +18,5 @@ mod runbook;
 mod second_year;
 mod side_by_side;
 mod updates;
+mod upkeep;
 mod worst_day;

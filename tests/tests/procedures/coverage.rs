@@ -1,9 +1,9 @@
 //! Says for each shell block of docs/operating which test runs it, or why none here does.
 
 use anyhow::{Result, ensure};
+use cluster_tests::page::{self, Section};
 
 use self::Coverage::{Exempt, Run};
-use crate::procedures::page::{self, Section};
 
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) enum Test {
@@ -68,6 +68,7 @@ const BLOCKS: &[(&str, &str, usize, Coverage)] = &[
     ("masters.md", "Configuration", 1, Run(Test::MasterRestarts)),
     ("masters.md", "Add a master", 1, Run(Test::Membership)),
     ("masters.md", "Remove a master", 1, Run(Test::Membership)),
+    ("masters.md", "Patch the servers", 1, Exempt("needs Kubernetes; kubernetes_clusters::upkeep runs it")),
     ("masters.md", "Replace a member", 2, Run(Test::MasterRestarts)),
     ("masters.md", "Move a member", 1, Run(Test::Moves)),
     ("masters.md", "Logs", 1, Run(Test::MasterRestarts)),

@@ -26,7 +26,7 @@ const PACKAGES: &[(&[Need], Tests)] = &[
     (packages::SERVERS, &["install::"]),
     (packages::HAPROXY, &["procedures::access::", "procedures::by_hand::"]),
     (packages::BROWSER, &["procedures::access::", "web_ui::"]),
-    (packages::PROMETHEUS, &["prometheus::"]),
+    (packages::PROMETHEUS, &["prometheus::", "kubernetes_clusters::upkeep::"]),
 ];
 
 /// Each with the variable that tells the tests where it is.
@@ -139,6 +139,7 @@ const ADDONS: Tests = &[
     "!kubernetes_clusters::failover::",
     "!kubernetes_clusters::installed::",
     "!kubernetes_clusters::runbook::soak_each_",
+    "!kubernetes_clusters::upkeep::",
     "kubernetes_nodes::workloads::",
 ];
 

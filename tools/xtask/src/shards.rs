@@ -11,7 +11,7 @@ const FIXED: &[&str] = &[
     "upgrade::previous::",
 ];
 /// Each has to fit into one run of CI. They keep tests with the same [requirements](crate::requirements) together.
-const SHARDS: [&[&str]; 8] = [
+const SHARDS: [&[&str]; 9] = [
     // Every test that is not named elsewhere.
     &[""],
     &["availability::", "cluster::chaos::partial::", "endurance::"],
@@ -45,6 +45,7 @@ const SHARDS: [&[&str]; 8] = [
         "zookeeper_clients::",
     ],
     &["histories::", "procedures::"],
+    &["kubernetes_clusters::upkeep::"],
 ];
 
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -120,8 +121,8 @@ mod tests {
 
     #[test]
     fn only_existing_shards_can_be_selected() {
-        assert_eq!(Vec::from_iter((8..16).map(Part::spread)), Part::all()[1..]);
+        assert_eq!(Vec::from_iter((9..18).map(Part::spread)), Part::all()[1..]);
         assert_eq!(Part::shard("7").unwrap(), Part::Shard(7));
-        assert!(["0", "9", ""].into_iter().all(|value| Part::shard(value).is_err()));
+        assert!(["0", "10", ""].into_iter().all(|value| Part::shard(value).is_err()));
     }
 }

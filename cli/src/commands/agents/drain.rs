@@ -1,12 +1,11 @@
 //! Waiting until an agent is drained, and saying what keeps it.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use anyhow::bail;
 use client::Operator;
+use pages::page::AgentPage;
 use pages::view::{AgentRow, AgentState};
-use proto::v1::master::response::{GetFrameworks, GetTasks};
 use proto::v1::{AgentId, DrainState};
 use tokio::time::Instant;
 
@@ -38,9 +37,9 @@ pub(super) async fn until_drained(operator: &Operator, id: &AgentId) -> anyhow::
             Some(Some(_)) | None => {}
         }
         if Instant::now() >= say_at {
-            let left = what_is_left(id, &operator.get_tasks().await?, &operator.get_frameworks().await?);
+            let left = explanation(operator, id).await;
             if left != said {
-                complain(&format!("agent {id} is draining; {left}"));
+                complain(&format!("agent {id} is draining. {left}"));
                 said = left;
             }
             say_at = Instant::now() + SAY_AGAIN;
@@ -61,81 +60,10 @@ async fn is_removed(operator: &Operator, id: &AgentId) -> anyhow::Result<bool> {
     }
 }
 
-/// What is still on the agent, in words.
-fn what_is_left(id: &AgentId, tasks: &GetTasks, frameworks: &GetFrameworks) -> String {
-    let mut running = 0;
-    // Of each framework that has not acknowledged the end of its tasks.
-    let mut ended: BTreeMap<&str, u64> = BTreeMap::new();
-    for task in tasks.tasks.iter().filter(|task| task.agent_id == *id) {
-        match task.state().is_terminal() {
-            true => *ended.entry(&task.framework_id.value).or_default() += 1,
-            false => running += 1,
-        }
-    }
-    let mut reasons = Vec::new();
-    if running > 0 {
-        reasons.push(format!("tasks still running: {running}"));
-    }
-    for (framework_id, count) in ended {
-        let mut known = frameworks.frameworks.iter();
-        let framework = known.find(|it| it.framework_info.id.as_ref().is_some_and(|id| id.value == framework_id));
-        let name = framework.map_or("", |it| &it.framework_info.name);
-        let state = match framework {
-            Some(framework) if framework.connected => "",
-            _ => ", which is not connected,",
-        };
-        reasons.push(format!(
-            "terminated tasks that framework '{name}' ({framework_id}){state} has not acknowledged: {count}"
-        ));
-    }
-    if reasons.is_empty() {
-        return "waiting for it to confirm reservation or volume operations, or to reregister".to_owned();
-    }
-    reasons.join("; ")
-}
-
-#[cfg(test)]
-mod tests {
-    use proto::v1::master::response::get_frameworks::Framework;
-    use proto::v1::{FrameworkInfo, Task, TaskState};
-
-    use super::*;
-
-    #[test]
-    fn what_keeps_an_agent_is_said_by_number_and_by_framework() {
-        let task = |framework: &str, agent: &str, state: TaskState| Task {
-            framework_id: framework.into(),
-            agent_id: agent.into(),
-            state: state.into(),
-            ..Task::default()
-        };
-        let framework = |id: &str, connected| Framework {
-            framework_info: FrameworkInfo {
-                id: Some(id.into()),
-                name: format!("name of {id}"),
-                ..FrameworkInfo::default()
-            },
-            connected,
-            ..Framework::default()
-        };
-        let frameworks = GetFrameworks {
-            frameworks: vec![framework("F0", true), framework("F1", false)],
-            ..GetFrameworks::default()
-        };
-        let tasks = GetTasks {
-            tasks: vec![
-                task("F0", "S1", TaskState::TaskKilling),
-                task("F1", "S1", TaskState::TaskKilled),
-                task("F1", "S1", TaskState::TaskFinished),
-                task("F0", "S2", TaskState::TaskRunning),
-            ],
-            ..GetTasks::default()
-        };
-        assert_eq!(
-            what_is_left(&"S1".into(), &tasks, &frameworks),
-            "tasks still running: 1; terminated tasks that framework 'name of F1' (F1), which is not connected, \
-             has not acknowledged: 2"
-        );
-        assert!(what_is_left(&"S3".into(), &tasks, &frameworks).starts_with("waiting for it to confirm"));
+/// The masters of Apache Mesos have no such page.
+async fn explanation(operator: &Operator, id: &AgentId) -> String {
+    match views::read::<AgentPage>(operator, pages::path::AGENT, &[("id", &id.value)]).await {
+        Ok(page) => page.explanation,
+        Err(error) => format!("The masters do not say what it waits for: {error:#}"),
     }
 }

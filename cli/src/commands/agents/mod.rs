@@ -6,7 +6,7 @@ mod table;
 
 use std::process::ExitCode;
 
-use anyhow::bail;
+use anyhow::{Context, bail};
 use clap::Subcommand;
 use client::Operator;
 use pages::path;
@@ -60,6 +60,9 @@ enum Action {
         /// Wait until the agent is drained, and report progress
         #[arg(long)]
         wait: bool,
+        /// Go ahead although the masters or a Kubernetes cluster need the machine for their quorum
+        #[arg(long)]
+        force: bool,
     },
     /// Stop offering an agent's resources; its tasks keep running
     Deactivate {
@@ -100,15 +103,22 @@ async fn run(operator: &Operator, action: Action) -> anyhow::Result<()> {
             max_grace_period,
             mark_gone,
             wait,
+            force,
         } => {
             let id = find(operator, &agent).await?;
             if mark_gone {
                 departure::warn(operator, true, |agent, _| agent == id.value).await;
             }
             let grace = max_grace_period.map(|grace| grace.0);
+            let operator = &operator.clone().with_force(force);
             operator.drain_agent(id.clone(), grace, mark_gone).await?;
             if wait {
                 drain::until_drained(operator, &id).await?;
+                // A script reboots the machine next, and another one may have failed meanwhile.
+                if !mark_gone {
+                    let repeated = operator.drain_agent(id.clone(), grace, false).await;
+                    repeated.with_context(|| format!("agent {id} is drained, but do not stop its machine"))?;
+                }
                 say(&format!("agent {id} is drained"));
             } else {
                 say(&format!("agent {id} is draining"));

@@ -44,6 +44,9 @@ enum Action {
         /// Length of the window [default: indefinite]
         #[arg(long, value_name = "DURATION")]
         duration: Option<MesosDuration>,
+        /// Go ahead although the masters or a Kubernetes cluster need the machines for their quorum
+        #[arg(long)]
+        force: bool,
     },
     /// Remove machines from the schedule; they must not be down
     Cancel {
@@ -56,6 +59,9 @@ enum Action {
         /// Host names or addresses of the machines
         #[arg(value_name = "MACHINE", required = true)]
         machines: Vec<String>,
+        /// Go ahead although the masters or a Kubernetes cluster need the machines for their quorum
+        #[arg(long)]
+        force: bool,
     },
     /// End maintenance, so that the machines' agents can register again
     Stop {
@@ -93,10 +99,15 @@ async fn run(operator: &Operator, action: Action, now: u64) -> anyhow::Result<()
             machines,
             starts_in,
             duration,
+            force,
         } => {
             let count = machines.len();
             let schedule = with_window(schedule, machines, now, starts_in.0, duration.map(|it| it.0));
-            operator.update_maintenance_schedule(schedule).await?;
+            operator
+                .clone()
+                .with_force(force)
+                .update_maintenance_schedule(schedule)
+                .await?;
             say(&format!("{count} machines are scheduled"));
         }
         Action::Cancel { machines } => {
@@ -104,10 +115,10 @@ async fn run(operator: &Operator, action: Action, now: u64) -> anyhow::Result<()
             operator.update_maintenance_schedule(without(schedule, &ids)).await?;
             say(&format!("{} machines are no longer scheduled", ids.len()));
         }
-        Action::Start { machines } => {
+        Action::Start { machines, force } => {
             let ids = find(&schedule, &machines)?;
             let count = ids.len();
-            operator.start_maintenance(ids).await?;
+            operator.clone().with_force(force).start_maintenance(ids).await?;
             say(&format!("{count} machines are down"));
         }
         Action::Stop { machines } => {

@@ -14,6 +14,7 @@ use super::converge::{Command, converge};
 use super::lending::Lending;
 use super::machine::Machine;
 use super::plan::{Flags, Source};
+use crate::commands::tokens;
 use crate::flags::config_file;
 use crate::identity::IdentityDir;
 use crate::identity::joining::{Contacts, Session, deadline_after};
@@ -79,6 +80,9 @@ pub(crate) fn main(mut args: Args) -> Result<ExitCode> {
             return join.into_directory(args.dir).await;
         }
         join.contacts.known = join.machine.known_masters()?;
+        if join.token.is_none() {
+            join.token = join.own_token().await?;
+        }
         let _lock = converge(&join, &join.machine).await?;
         args.lending.converge(&join.machine).await
     })?;
@@ -86,6 +90,25 @@ pub(crate) fn main(mut args: Args) -> Result<ExitCode> {
 }
 
 impl Join {
+    /// A further service needs an identity, for which root on a master's machine can create the token.
+    async fn own_token(&self) -> Result<Option<JoinToken>> {
+        let (machine, operator) = (&self.machine, self.machine.identity(&Role::Operator));
+        let wishes = [
+            (Role::Manager, machine.kubernetes),
+            (Role::Agent, machine.agent == Some(true)),
+        ];
+        let adds_service = wishes
+            .iter()
+            .any(|(role, is_wanted)| *is_wanted && !machine.identity(role).has_identity());
+        if !adds_service || !operator.has_identity() {
+            return Ok(None);
+        }
+        let created = tokens::create_for(&operator.operator(machine.timeout.0)?, "", Role::Master).await;
+        created
+            .map(Some)
+            .context("cannot create a token for the new service; pass a master's token")
+    }
+
     async fn open(&self, own: &IdentityDir, contacts: &Contacts, deadline: Instant) -> Result<Session> {
         match &self.token {
             Some(token) => Session::open(token.clone(), contacts, deadline).await,

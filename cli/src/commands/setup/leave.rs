@@ -28,10 +28,11 @@ pub(crate) struct Args {
     /// Take only the agent off a master's machine
     #[arg(long = "agent_only")]
     agent_only: bool,
-    /// Also delete the work directories, with the volumes in them. Backups and their keys stay
+    /// Also delete the work directories, and the volumes on every disk. Backups and their keys stay
     #[arg(long = "delete_data")]
     delete_data: bool,
-    /// Do not contact the cluster, which then keeps counting on this machine. For its last master, or if it no longer exists
+    /// Do not contact the cluster, which counts on this machine until `mesoraft retire`. For its last master, if it no longer
+    /// exists, or to leave although that costs a quorum
     #[arg(long = "force")]
     force: bool,
     /// Do not ask for confirmation
@@ -118,6 +119,7 @@ impl Args {
             );
             service.delete_data()?;
         }
+        say("backups, logs, containerd's images and the host paths of tasks are kept");
         Ok(())
     }
 }
@@ -154,13 +156,15 @@ async fn depart(machine: &Machine, roles: &[Role]) -> Result<()> {
             master.identity.require_bundle()?.identity.node_id,
         );
         let node_id = node_id.context("the master has no node id")?;
-        check_quorum(&admin.members().await?, node_id)?;
+        check_quorum(&session, &master, &admin.members().await?, node_id).await?;
         member = Some((admin, node_id));
     }
     if has_agent {
         end_identity(&session, &agent).await?;
     }
     if let Some((admin, node_id)) = member {
+        // Again, because the drain has taken time.
+        check_quorum(&session, &master, &admin.members().await?, node_id).await?;
         let operator = machine.identity(&Role::Operator);
         // Root's identity may have been revoked, which must not keep the machine from leaving.
         if master.lent().has_identity()
@@ -201,23 +205,17 @@ async fn are_live<const N: usize>(session: &Session, services: [&Service<'_>; N]
 }
 
 /// Errors: the other voters would have no working quorum.
-fn check_quorum(members: &Members, node_id: u64) -> Result<()> {
-    let others = Vec::from_iter(members.members.iter().filter(|it| it.votes && it.node_id != node_id));
+async fn check_quorum(session: &Session, master: &Service<'_>, members: &Members, node_id: u64) -> Result<()> {
     ensure!(
-        !others.is_empty(),
+        members.members.iter().any(|it| it.votes && it.node_id != node_id),
         "nothing was changed, because this is the last master; join another first, or add --force to end the cluster"
     );
-    let silent = Vec::from_iter(
-        others
-            .iter()
-            .filter(|it| it.answers == Some(false))
-            .map(|it| it.node_id),
-    );
-    ensure!(
-        2 * silent.len() < others.len() || members.get(node_id).is_none_or(|it| !it.votes),
-        "nothing was changed, because the voters {silent:?} do not respond, and the others would have no quorum; restart or \
-         remove those first"
-    );
+    // For a member, the leader only checks.
+    if members.get(node_id).is_some() {
+        session
+            .call::<Option<String>>(&Call::Leave(master.claim()?, false))
+            .await??;
+    }
     Ok(())
 }
 

@@ -143,11 +143,14 @@ pub(super) fn decide(flags: &Flags, machine: &Locals, cluster: &Cluster) -> Resu
 fn wanted_roles(flags: &Flags, [master, agent, manager, operator]: &Locals) -> Vec<Role> {
     let has_master_token = flags.token == Some(Role::Master);
     let has_master = has_master_token || master.has_identity;
-    let adds_agent = flags.token == Some(Role::Agent) || (has_master_token && !operator.has_identity && !flags.relay);
+    let is_new_server = has_master_token && !operator.has_identity && !flags.relay;
+    let adds_agent = flags.token == Some(Role::Agent) || is_new_server;
+    // Otherwise, replacing the masters one by one would leave no manager.
+    let inherits_manager = is_new_server && manager.standing.is_usual && cfg!(feature = "kubernetes");
     let is_wanted = [
         has_master,
         flags.agent.unwrap_or(agent.has_identity || adds_agent),
-        manager.has_identity || (has_master && flags.kubernetes),
+        manager.has_identity || (has_master && flags.kubernetes) || inherits_manager,
         has_master,
     ];
     let wanted = ROLES.into_iter().zip(is_wanted).filter(|it| it.1);

@@ -29,6 +29,9 @@ pub(super) const MEMBERSHIP: [&str; 13] = [
     "former_ca_file",
 ];
 
+/// The volumes of the default StorageClass, and the kubelet's settings and keys.
+const OF_KUBERNETES_NODES: [&str; 2] = ["var/lib/mesoraft-volumes", "var/lib/mesoraft-node"];
+
 impl Service<'_> {
     /// A master returns with a new node id, which needs an empty directory. An agent's volumes stay where they are.
     pub(super) fn set_data_aside(&self) -> Result<()> {
@@ -104,16 +107,28 @@ impl Service<'_> {
         remove_directory(self.identity.path())
     }
 
-    /// Of a service that is uninstalled. The directory itself may be a mount point.
+    /// Of a service that is uninstalled.
     pub(super) fn delete_data(&self) -> Result<()> {
-        let directory = self.work_dir();
-        let entries = match fs::read_dir(&directory) {
+        let (work_dir, mut directories) = (self.work_dir(), Vec::new());
+        if self.role == Role::Agent {
+            directories = agent::storage::volume_roots(&work_dir)
+                .with_context(|| format!("cannot read the agent's disks from {}", work_dir.display()))?;
+            directories.extend(OF_KUBERNETES_NODES.map(|it| self.machine.path(it)));
+        }
+        // Last, because a repetition needs its list of the disks.
+        directories.push(work_dir);
+        directories.iter().try_for_each(|it| self.empty(it))
+    }
+
+    /// The directory itself may be a mount point.
+    fn empty(&self, directory: &Path) -> Result<()> {
+        let entries = match fs::read_dir(directory) {
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(()),
             entries => entries.with_context(|| format!("cannot list {}", directory.display()))?,
         };
         let resolved = |path: &Path| fs::canonicalize(path).unwrap_or_else(|_| path.to_owned());
         let mounts = fs::read_to_string("/proc/self/mounts").context("cannot list the mounts")?;
-        if let Some(mount) = mount_below(&mounts, &resolved(&directory)) {
+        if let Some(mount) = mount_below(&mounts, &resolved(directory)) {
             bail!(
                 "{} is kept, because {mount} is mounted in it; unmount that, and repeat this command",
                 directory.display()

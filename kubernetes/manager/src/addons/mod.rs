@@ -1,5 +1,6 @@
 //! The objects that every cluster starts with: the nodes' settings and permissions, and the add-ons.
 
+mod lost_volumes;
 mod member_labels;
 mod objects;
 mod observe;

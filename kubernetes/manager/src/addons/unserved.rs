@@ -100,5 +100,6 @@ pub(crate) async fn unserved(client: &Client, spec: &Spec) -> Result<Vec<String>
             "install a controller such as MetalLB, or use its NodePort",
         ),
     ];
-    Ok(kinds.into_iter().filter_map(warning).collect())
+    let lost = super::lost_volumes::lost_volumes(client).await?;
+    Ok(kinds.into_iter().filter_map(warning).chain(lost).collect())
 }

@@ -47,6 +47,7 @@ impl Performer<'_> {
                 format!("the start of {component} on {}", member.hostname)
             }
             Action::Stop { task, .. } => format!("the shutdown of task {task}"),
+            Action::Hold { task, .. } => format!("a longer grace period for task {task}"),
             Action::Inspect(agent) => format!("a task that reads the volume on {}", host(agent)),
             Action::Fetch { agent, .. } | Action::Store { agent, .. } => {
                 format!("the copy of the record on {}", host(agent))
@@ -104,6 +105,7 @@ impl Performer<'_> {
             // The launches on an agent share its offers.
             Action::Launch(..) | Action::Inspect(_) => Ok(()),
             Action::Fetch { agent, task } => self.send(agent, task, serde_json::to_vec(&Order::Fetch)?).await,
+            Action::Hold { agent, task } => self.send(agent, task, serde_json::to_vec(&Order::Hold)?).await,
             Action::Store { agent, task } => {
                 let order = Order::Store(self.record.copy(&shared.keys)?);
                 self.send(agent, task, serde_json::to_vec(&order)?).await

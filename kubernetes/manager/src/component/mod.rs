@@ -1,7 +1,7 @@
 //! The executor of one control plane component. It restarts the program without the masters or the manager.
 //!
 //! A kill, which is how a drain arrives, only starts the grace period. The manager shuts the executor down as soon as the cluster can
-//! do without it.
+//! do without it, and extends the period while etcd's quorum cannot. Only a kill without any grace period overrides that.
 
 mod files;
 mod memory;
@@ -28,10 +28,12 @@ use self::supervisor::Supervisor;
 use crate::state::Component;
 
 pub(crate) const REPORT_INTERVAL: Duration = Duration::from_secs(2);
-/// The longest that a member delays a drain.
+/// The longest that a member delays a drain, unless the quorum needs it.
 pub(crate) const KILL_GRACE: Duration = Duration::from_secs(24 * 3600);
 /// The time that a program has after SIGTERM.
 pub(crate) const STOP_GRACE: Duration = Duration::from_secs(15);
+/// Longer than a failover of the masters and of the manager, which repeats the order.
+const HOLD: Duration = Duration::from_secs(60);
 const ACKNOWLEDGEMENT_TIMEOUT: Duration = Duration::from_secs(5);
 const ORDERS_MAX: usize = 4;
 
@@ -106,6 +108,9 @@ impl Task {
                     let grace = grace.map_or(KILL_GRACE, |it| {
                         Duration::from_nanos(it.nanoseconds.max(0).cast_unsigned())
                     });
+                    if grace.is_zero() {
+                        return Ok(());
+                    }
                     let end = Instant::now() + grace.saturating_sub(STOP_GRACE);
                     if deadline
                         .replace(deadline.map_or(end, |earlier| earlier.min(end)))
@@ -118,7 +123,9 @@ impl Task {
                 Type::Message => {
                     let Some(message) = event.message else { continue };
                     if let Ok(order) = serde_json::from_slice(&message.data) {
-                        if orders.try_send(order).is_err() {
+                        if matches!(order, Order::Hold) {
+                            deadline = deadline.map(|end| end.max(Instant::now() + HOLD));
+                        } else if orders.try_send(order).is_err() {
                             tracing::debug!("the volume is busy; the manager will repeat its order");
                         }
                     } else if let Some(configure) = configure.take() {

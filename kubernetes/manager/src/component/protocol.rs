@@ -67,6 +67,8 @@ pub(crate) enum Origin {
 pub(crate) enum Order {
     Store(RecordCopy),
     Fetch,
+    /// The quorum needs this etcd, so a grace period that is about to end lasts a little longer.
+    Hold,
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]

@@ -46,6 +46,11 @@ pub(crate) enum Action {
         agent: String,
         task: String,
     },
+    /// Tells a killed etcd to outlast its grace period for now.
+    Hold {
+        agent: String,
+        task: String,
+    },
     /// Launches an executor that only reads the volume on this agent.
     Inspect(String),
     /// Asks an executor for its copy of the record.

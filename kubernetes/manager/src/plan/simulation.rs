@@ -336,6 +336,7 @@ impl World {
                     .unwrap()
                     .is_stopping = true;
             }
+            Action::Hold { .. } => {}
             Action::UpdatePeer(id, address) => self.update_peer(*id, *address),
             Action::AddLearner(address) => {
                 assert!(self.peers.iter().all(|peer| peer.listed != *address));
@@ -524,7 +525,8 @@ impl World {
         let mut quiet = 0;
         for _ in 0..SETTLING_STEPS {
             let plan = self.step(0.0);
-            quiet = if plan.actions.is_empty() && plan.state.stopping.is_none() {
+            quiet = if plan.actions.iter().all(|it| matches!(it, Action::Hold { .. })) && plan.state.stopping.is_none()
+            {
                 quiet + 1
             } else {
                 0

@@ -207,10 +207,17 @@ impl<'a> Planner<'a> {
             let Some(task) = observed.task(member, Component::Etcd) else {
                 continue;
             };
+            // The masters have checked the quorum, but another member may have failed since.
+            if self.spec.members > 1 && !self.can_disrupt(task) && task.reports(|it| it.is_configured) {
+                self.actions.push(Action::Hold {
+                    agent: task.agent.clone(),
+                    task: task.id.clone(),
+                });
+            }
             let reason = if is_replacing {
                 "its member runs until a replacement has joined"
             } else if !self.can_disrupt(task) {
-                "etcd would lose its quorum; add or reactivate an agent"
+                "etcd would lose its quorum; add or reactivate an agent, or repeat the drain with --force"
             } else if observed.task(member, Component::ApiServer).is_some() {
                 "its API server runs until another member is healthy"
             } else {

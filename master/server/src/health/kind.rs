@@ -119,6 +119,10 @@ pub enum FindingKind {
     /// A managed cluster lacks members, or its manager.
     #[strum(props(topic = "a-kubernetes-cluster-is-degraded"))]
     Kubernetes,
+    #[strum(props(topic = "a-kubernetes-cluster-needs-attention"))]
+    KubernetesWarning,
+    #[strum(props(topic = "a-drain-does-not-finish"))]
+    Drain,
     /// Of a later release.
     Unknown,
 }

@@ -4,10 +4,12 @@
 //! the web UI and the metrics differ only in how they collect its input. `monitor` collects it inside a master.
 //! Beside the verdict's findings, each master has those that it has `reported` by itself.
 
+pub(crate) mod drains;
 mod finding;
 mod kind;
 mod kubernetes;
 mod monitor;
+pub(crate) mod quorums;
 pub(crate) mod rejected_subscriptions;
 mod report;
 pub(crate) mod reported;

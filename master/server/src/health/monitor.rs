@@ -37,6 +37,8 @@ pub(crate) struct Monitor {
     rejections: ArcSwap<BTreeMap<u64, String>>,
     /// For metrics, which must not wait for other members.
     pub(super) assessment: ArcSwap<Assessment>,
+    /// Held from a check of the [quorums](super::quorums) until its step is applied, so that two cannot pass at once.
+    pub(crate) outages: tokio::sync::Mutex<()>,
 }
 
 impl Monitor {
@@ -45,6 +47,7 @@ impl Monitor {
             certificates,
             rejections: ArcSwap::default(),
             assessment: ArcSwap::default(),
+            outages: tokio::sync::Mutex::default(),
         }
     }
 

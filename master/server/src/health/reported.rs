@@ -39,9 +39,18 @@ pub(crate) fn own(context: &Context, rights: Option<&Rights>) -> Vec<Finding> {
     // They are about no master, and a follower's copy of the store may be old.
     let of_kubernetes = status
         .is_leader()
-        .then(|| super::kubernetes::problems(context.published.load().registry.zookeeper(), rights));
+        .then(|| super::kubernetes::findings(context.published.load().registry.zookeeper(), rights));
+    let drains = rights
+        .filter(|_| status.is_leader())
+        .map(|it| super::drains::warnings(context, it));
     all.map(|it| Finding { node_id, ..it })
         .chain(of_kubernetes.into_iter().flatten())
+        .chain(
+            drains
+                .into_iter()
+                .flatten()
+                .map(|text| Finding::warning(FindingKind::Drain, text)),
+        )
         .collect()
 }
 

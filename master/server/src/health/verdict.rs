@@ -27,8 +27,8 @@ pub struct Assessment {
     pub findings: Vec<Finding>,
     /// Voters that take part in decisions now.
     pub working: usize,
-    /// Those of them that could also take part in the next election.
-    pub ready: usize,
+    /// The node ids of those that could also take part in the next election.
+    pub ready: Vec<u64>,
     /// How many voters may fail, whichever they are, with the rest still able to elect a leader.
     pub failure_tolerance: usize,
     /// Whether there is a leader, and the others could elect its successor.
@@ -78,7 +78,7 @@ pub fn assess(leader: Option<u64>, members: &[Member]) -> Assessment {
     }
     Assessment {
         working,
-        ready: ready.len(),
+        ready: ready.iter().map(|it| it.node_id).collect(),
         failure_tolerance: (1..ready.len())
             .take_while(|failures| tolerates(&ready, 0, *failures, needed))
             .count(),

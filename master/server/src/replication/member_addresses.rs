@@ -71,6 +71,10 @@ impl MemberAddresses {
         self.0.load().iter().filter_map(name).collect()
     }
 
+    pub(crate) fn ip_of(&self, node_id: u64) -> Option<Ipv4Addr> {
+        Some(*self.0.load().get(&node_id)?.as_ref()?.address.ip())
+    }
+
     pub(crate) fn has_ip(&self, ip: Ipv4Addr) -> bool {
         self.0.load().values().flatten().any(|it| *it.address.ip() == ip)
     }

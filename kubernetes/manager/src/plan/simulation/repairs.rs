@@ -95,6 +95,7 @@ fn without_a_spare_agent_one_drain_finishes_and_a_second_waits() {
             .iter()
             .any(|wait| wait.reason.contains("would lose its quorum"))
     );
+    assert!(matches!(world.step(0.0).actions[..], [Action::Hold { .. }]));
     assert_eq!(world.processes.len(), 5 + 1);
     (0..2).for_each(|_| world.add_machine());
     assert_eq!((world.settle().phase, world.reservations()), (Phase::Ready, 3));

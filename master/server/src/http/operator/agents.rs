@@ -1,20 +1,26 @@
 //! DRAIN_AGENT, DEACTIVATE_AGENT, REACTIVATE_AGENT and MARK_AGENT_GONE. Statuses and texts are Mesos's.
 
-use libprocess::HttpResponse;
+use libprocess::{HttpRequest, HttpResponse};
 use master_core::Rejection;
 use master_core::command::{DeactivateAgent, DrainAgent, MarkAgentGone, ReactivateAgent};
 use master_core::machine::{CommandKind, Outcome};
 use proto::v1::AgentId;
 use proto::v1::master::{Call, call};
 
-use super::settings::change;
+use super::outages::change_safely;
 use crate::actor::Context;
 use crate::actor::reply::Answer;
 use crate::http::shared::caller::Caller;
 
 /// Carries out a call that says how an agent is to be used.
-pub(super) async fn call(context: &Context, caller: &Caller, kind: call::Type, call: Call) -> Answer {
-    change(context, caller, command(kind, call), answer).await
+pub(super) async fn call(
+    context: &Context,
+    caller: &Caller,
+    request: &HttpRequest,
+    kind: call::Type,
+    call: Call,
+) -> Answer {
+    change_safely(context, caller, request, command(kind, call), answer).await
 }
 
 fn command(kind: call::Type, call: Call) -> CommandKind {

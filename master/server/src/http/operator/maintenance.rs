@@ -15,7 +15,7 @@ use proto::v1::maintenance::cluster_status::DrainingMachine;
 use proto::v1::maintenance::{ClusterStatus, Schedule};
 use proto::v1::master::{Call, call};
 
-use super::settings::change;
+use super::outages::change_safely;
 use crate::actor::Context;
 use crate::actor::reply::Answer;
 use crate::http::shared::answer::{json, parameters};
@@ -96,13 +96,19 @@ fn key(id: &MachineId) -> MachineKey {
 }
 
 /// UPDATE_MAINTENANCE_SCHEDULE, START_MAINTENANCE or STOP_MAINTENANCE.
-pub(crate) async fn call(context: &Context, caller: &Caller, kind: call::Type, call: Call) -> Answer {
+pub(crate) async fn call(
+    context: &Context,
+    caller: &Caller,
+    request: &HttpRequest,
+    kind: call::Type,
+    call: Call,
+) -> Answer {
     let command = match kind {
         call::Type::UpdateMaintenanceSchedule => update(&call.update_maintenance_schedule.unwrap_or_default().schedule),
         call::Type::StartMaintenance => start(&call.start_maintenance.unwrap_or_default().machines),
         _ => stop(&call.stop_maintenance.unwrap_or_default().machines),
     };
-    change(context, caller, command, answer).await
+    change_safely(context, caller, request, command, answer).await
 }
 
 fn update(schedule: &Schedule) -> CommandKind {
@@ -151,7 +157,7 @@ pub(crate) async fn endpoint(context: &Context, caller: &Caller, endpoint: Endpo
         Err(response) => return response.into(),
     };
     match wanted(endpoint, &request.body) {
-        Ok(command) => change(context, caller, command, answer).await,
+        Ok(command) => change_safely(context, caller, &request, command, answer).await,
         Err(problem) => HttpResponse::text(400, problem).into(),
     }
 }

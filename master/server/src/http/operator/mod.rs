@@ -12,6 +12,7 @@ pub(super) mod kubernetes;
 pub(super) mod logging;
 pub(super) mod maintenance;
 pub(super) mod operations;
+mod outages;
 pub(super) mod quota;
 mod reads;
 pub(super) mod settings;
@@ -115,12 +116,12 @@ pub(super) async fn call(context: &Context, request: HttpRequest, caller: &Calle
             weights::update(context, caller, &weights).await
         }
         call::Type::UpdateMaintenanceSchedule | call::Type::StartMaintenance | call::Type::StopMaintenance => {
-            maintenance::call(context, caller, kind, call).await
+            maintenance::call(context, caller, &request, kind, call).await
         }
         call::Type::DrainAgent
         | call::Type::DeactivateAgent
         | call::Type::ReactivateAgent
-        | call::Type::MarkAgentGone => agents::call(context, caller, kind, call).await,
+        | call::Type::MarkAgentGone => agents::call(context, caller, &request, kind, call).await,
         // UNKNOWN; what needs no state is answered above.
         _ => HttpResponse::status(501).into(),
     }

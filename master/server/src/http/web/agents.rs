@@ -169,7 +169,7 @@ fn details(scene: &Scene, id: &AgentId, offers: &[(OfferId, OfferSoftState)]) ->
     workload.usage = usage::of_agent(scene, id);
     workload.location = location(registry, id);
     let page = AgentPage {
-        explanation: explanation(scene, agent.state),
+        explanation: explanation(scene, id, agent.state),
         total: registry
             .agent(id)
             .map(|agent| rights.visible(&agent.total).to_string())
@@ -221,7 +221,7 @@ fn maintenance(registry: &Registry, record: &AgentRecord) -> Option<Maintenance>
     })
 }
 
-fn explanation(scene: &Scene, state: AgentState) -> String {
+fn explanation(scene: &Scene, id: &AgentId, state: AgentState) -> String {
     let timeout = text::duration(scene.web.context.config.agent_reregister_timeout.as_micros() as u64);
     let recovered =
         format!("It has not reregistered with this leader. It is marked unreachable {timeout} after the election.");
@@ -229,7 +229,8 @@ fn explanation(scene: &Scene, state: AgentState) -> String {
         AgentState::Active => "Its free resources are offered to frameworks.",
         AgentState::Deactivated => "An operator stopped its offers. Its tasks keep running.",
         AgentState::Draining => {
-            "Its tasks are being killed. It is drained once their frameworks have acknowledged that."
+            let obstacles = crate::health::drains::obstacles(&scene.registry, id, &scene.query.rights);
+            return format!("The drain has not finished: {obstacles}.");
         }
         AgentState::Drained => "Nothing runs on it, and it is not offered until it is reactivated.",
         AgentState::Disconnected => "Its connection was lost. It is marked unreachable unless it reregisters.",

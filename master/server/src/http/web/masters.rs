@@ -159,7 +159,7 @@ pub(super) fn masters(web: &Web, responses: &Responses) -> Masters {
         leader,
         quorum: Quorum {
             voters: status.voters.len(),
-            healthy: verdict.ready,
+            healthy: verdict.ready.len(),
             needed: status.voters.len() / 2 + 1,
             failure_tolerance: verdict.failure_tolerance,
         },
@@ -304,7 +304,7 @@ fn problem(finding: &Finding, reported_by: &[String]) -> Problem {
     let advice = finding.kind.advice();
     let page = match finding.kind {
         FindingKind::NoOffers => path::WHY_NOT,
-        FindingKind::Kubernetes => path::KUBERNETES,
+        FindingKind::Kubernetes | FindingKind::KubernetesWarning => path::KUBERNETES,
         _ => path::MASTERS,
     };
     let source = match reported_by {

@@ -23,6 +23,12 @@ impl Handler<'_> {
                 match claim.role {
                     Role::Agent => self.inspect_agent(join, claim, holder, token, &mut standing).await?,
                     Role::Master => self.inspect_master(join, holder, &mut standing).await,
+                    Role::Manager => {
+                        let directory = self.directory();
+                        standing.is_usual = directory
+                            .identities()
+                            .any(|it| it.is_live() && it.role == Role::Manager);
+                    }
                     _ => {}
                 }
             }

@@ -51,6 +51,7 @@ impl Handler<'_> {
                     .map(|_| Value::Null)
             }
             Call::Revoke(ids) => self.revoke(ids).await,
+            Call::Retire(address) => Ok(json!(self.retire(address).await?)),
             Call::Overview => Ok(json!(rotation::overview(context).await?)),
             Call::Rotate(generation) => {
                 audit.describe_change("ROTATE_AUTHORITY", || json!({"generation": generation}));
