@@ -35,7 +35,9 @@ pub fn parse(page: &str, text: &str) -> Vec<Section> {
     let (mut sections, mut current, mut lines) = (Vec::new(), Section::default(), text.lines());
     while let Some(line) = lines.next() {
         if let Some(language) = line.trim_start().strip_prefix("```") {
-            let body = lines.by_ref().map(str::trim_start).take_while(|line| *line != "```");
+            let indent = &line[..line.len() - line.trim_start().len()];
+            let body = lines.by_ref().map(|line| line.strip_prefix(indent).unwrap_or(line));
+            let body = body.take_while(|line| *line != "```");
             let body: Vec<&str> = match language {
                 "console" => body.filter_map(|line| line.strip_prefix("$ ")).collect(),
                 _ => body.collect(),

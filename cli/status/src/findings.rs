@@ -76,9 +76,12 @@ pub(super) fn warnings(reported: &[(String, Finding)]) -> Vec<Finding> {
     let mut by_text: BTreeMap<&str, (Vec<&str>, Finding)> = BTreeMap::new();
     for (name, warning) in reported.iter().filter(|(_, it)| !it.degrades) {
         let (names, merged) = by_text.entry(&warning.text).or_insert((Vec::new(), warning.clone()));
-        names.push(name);
+        names.extend(warning.node_id.map(|_| name.as_str()));
         merged.node_id = merged.node_id.filter(|_| names.len() == 1);
     }
-    let line = |(names, it): (Vec<&str>, Finding)| reworded(&it, format!("warning: {}: {}", names.join(", "), it.text));
+    let line = |(names, it): (Vec<&str>, Finding)| match names[..] {
+        [] => reworded(&it, format!("warning: {}", it.text)),
+        _ => reworded(&it, format!("warning: {}: {}", names.join(", "), it.text)),
+    };
     by_text.into_values().map(line).collect()
 }
