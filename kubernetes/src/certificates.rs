@@ -9,7 +9,7 @@ use openssl::ec::{EcGroup, EcKey};
 use openssl::error::ErrorStack;
 use openssl::hash::MessageDigest;
 use openssl::nid::Nid;
-use openssl::pkey::{PKey, Private};
+use openssl::pkey::{HasPublic, PKey, Private};
 use openssl::x509::extension::{
     AuthorityKeyIdentifier, BasicConstraints, ExtendedKeyUsage, KeyUsage, SubjectAlternativeName, SubjectKeyIdentifier,
 };
@@ -66,7 +66,7 @@ impl Subject<'_> {
     }
 
     /// A certificate for `key`. A server's is also valid for a client, because etcd presents it to its peers and to itself.
-    pub fn issue(&self, key: &PKey<Private>, issuer: &X509, signer: &PKey<Private>) -> Result<X509, ErrorStack> {
+    pub fn issue(&self, key: &PKey<impl HasPublic>, issuer: &X509, signer: &PKey<Private>) -> Result<X509, ErrorStack> {
         let (mut builder, mut usage) = (self.builder(key, Some(issuer))?, ExtendedKeyUsage::new());
         if !self.hosts.is_empty() {
             usage.server_auth();
@@ -82,7 +82,7 @@ impl Subject<'_> {
         Ok(builder.build())
     }
 
-    fn builder(&self, key: &PKey<Private>, issuer: Option<&X509>) -> Result<X509Builder, ErrorStack> {
+    fn builder(&self, key: &PKey<impl HasPublic>, issuer: Option<&X509>) -> Result<X509Builder, ErrorStack> {
         let (mut builder, mut serial, mut subject) = (X509::builder()?, BigNum::new()?, X509Name::builder()?);
         serial.rand(SERIAL_BITS, MsbOption::ONE, false)?;
         // With a type, OpenSSL accepts a principal of more than 64 characters, as Kubernetes does.

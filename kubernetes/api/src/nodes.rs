@@ -14,6 +14,9 @@ pub struct NodesConfig {
     pub release: NodeRelease,
     /// Includes servers that are down or still joining.
     pub api_servers: Vec<SocketAddr>,
+    /// The manager signs the kubelets' serving certificates.
+    #[serde(default)]
+    pub signs_kubelets: bool,
 }
 
 impl NodesConfig {

@@ -37,6 +37,9 @@ pub struct Changes {
     /// Declares the manager's record current, although the members do not confirm it or have other data.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub trust_record: bool,
+    /// Machines that have left after running a member, and whose keys nobody else can get.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub safe_disks: BTreeSet<std::net::Ipv4Addr>,
 }
 
 fn flag_name(flag: &str) -> String {
@@ -93,7 +96,7 @@ impl Changes {
             service_cidr: self.service_cidr.unwrap_or(old.service_cidr),
             image_repository: text(&self.image_repository, &old.image_repository),
             disabled_addons: self.disabled_addons.as_ref().unwrap_or(&old.disabled_addons) - &self.enabled_addons,
-            network_policies: old.network_policies || self.enabled_addons.contains(Spec::NETWORK_POLICY),
+            network_policies: true,
             kubelet_config: text(&self.kubelet_config, &old.kubelet_config),
             flags,
             certificate_seconds: self.certificate_seconds.unwrap_or(old.certificate_seconds),

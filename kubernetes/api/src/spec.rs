@@ -35,8 +35,8 @@ pub struct Spec {
     pub image_repository: Option<String>,
     /// The bundled add-ons that are not installed, such as `coredns`.
     pub disabled_addons: BTreeSet<String>,
-    /// False for a cluster from before 0.6.0 that has never enabled [`Spec::NETWORK_POLICY`].
-    #[serde(default)]
+    /// Always true. Without it, a manager of release 0.7.0 would remove [`Spec::NETWORK_POLICY`].
+    #[serde(skip_deserializing)]
     pub network_policies: bool,
     /// A KubeletConfiguration that overrides the defaults.
     pub kubelet_config: Option<String>,
@@ -52,8 +52,7 @@ impl Spec {
 
     /// Whether this optional add-on is installed.
     pub fn has_addon(&self, name: &str) -> bool {
-        !self.disabled_addons.contains(name)
-            && (name != Self::NETWORK_POLICY || (self.network_policies && self.pod_network))
+        !self.disabled_addons.contains(name) && (name != Self::NETWORK_POLICY || self.pod_network)
     }
 }
 

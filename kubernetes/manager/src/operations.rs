@@ -1,5 +1,6 @@
 //! What an operator can ask of the active manager.
 
+use std::collections::BTreeSet;
 use std::net::TcpListener;
 use std::time::Duration;
 
@@ -20,6 +21,7 @@ use crate::service::TEMPORARY;
 use crate::state::{Component, Member, Operation, Provenance, Rotation, State};
 use crate::{Error, Service, backup, discovery, validate};
 
+const RESOLVE_TIMEOUT: Duration = Duration::from_secs(3);
 /// The size of the range of API ports.
 const CLUSTERS_MAX: u16 = 100;
 /// A backup fails rather than fill a disk that the masters may use too.
@@ -214,7 +216,11 @@ impl Service {
             record.check_verified()?;
         }
         let mut others = leadership.store.manager_hosts().await.map_err(Error::unavailable)?;
-        let first = config.api_host.as_ref().unwrap_or(&config.advertised.host);
+        let shared_name = match &config.api_host {
+            None if config.masters.has_issued_credential() => self.name_of_managers(&others).await,
+            given => given.clone(),
+        };
+        let first = shared_name.as_ref().unwrap_or(&config.advertised.host);
         others.remove(first);
         let servers: Vec<_> = std::iter::once(first)
             .chain(&others)
@@ -224,6 +230,24 @@ impl Service {
         let expires_at = crate::now() + valid_for.as_secs().min(AUTHORITY_SECONDS);
         let identity = trust.issuer.user(user, groups, expires_at).map_err(Error::rejected)?;
         Ok(trust.kubeconfig(context, &servers, &identity.user()))
+    }
+
+    /// A DNS name of the masters that leads to several of these managers. A client tries each of its addresses.
+    async fn name_of_managers(&self, managers: &BTreeSet<String>) -> Option<String> {
+        let trust = self
+            .shared
+            .operator
+            .enrollment::<enrollment::Trust>(&enrollment::Call::Trust)
+            .await;
+        let trust = trust.inspect_err(|error| tracing::warn!(%error, "cannot ask for the masters' names"));
+        for address in trust.ok()?.ok()?.masters {
+            let resolved = tokio::time::timeout(RESOLVE_TIMEOUT, tokio::net::lookup_host(&address)).await;
+            let ips = BTreeSet::from_iter(resolved.into_iter().flatten().flatten().map(|it| it.ip().to_string()));
+            if ips.intersection(managers).count() > 1 {
+                return Some(seams::address::host(&address).to_owned());
+            }
+        }
+        None
     }
 
     /// Writes the cluster's settings, keys and etcd data to an encrypted file.
@@ -388,6 +412,7 @@ impl Service {
                     (record.next_secrets, record.state.rotation) = (saved.next_secrets, saved.state.rotation);
                     (record.restored_keys, record.api_port) = (saved.restored_keys, saved.api_port);
                     record.quota_share = saved.quota_share;
+                    (record.lockout, record.are_kubelets_certified) = (saved.lockout, saved.are_kubelets_certified);
                     self.admit(record, records)?
                 }
             };

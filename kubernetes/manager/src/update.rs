@@ -173,17 +173,18 @@ pub(crate) fn begin(state: &mut State, old: &Spec, new: &Spec, observed: &Observ
 }
 
 impl Service {
-    async fn trust(
+    /// Changes the record, and none of its settings. `change` returns its effects.
+    async fn amend(
         &self,
         request: &str,
         name: &str,
-        observed: &Observed,
         is_dry_run: bool,
+        change: impl Fn(&mut Record) -> Result<Vec<String>, Error>,
     ) -> Result<Vec<String>, Error> {
         let mut effects = Vec::new();
         let decide = |records: &[Record]| {
             let mut record = find(records, name)?.clone();
-            effects = record.trust(observed)?;
+            effects = change(&mut record)?;
             (record.request, record.state.rollback) = (request.to_owned(), None);
             Ok((!is_dry_run && !effects.is_empty()).then_some(record))
         };
@@ -208,13 +209,27 @@ impl Service {
         let (record, observed) = (find(&records, name)?, leadership.observed(name)?);
         let (old, new) = (&record.spec, changes.apply(&record.spec).map_err(Error::Rejected)?);
         validate::enabled_addons(&changes.enabled_addons, &new).map_err(Error::rejected)?;
+        let declares_safe = !changes.safe_disks.is_empty();
         if changes.trust_record {
-            if new != *old {
+            if new != *old || declares_safe {
                 return Err(Error::rejected("--trust_record cannot be combined with a change"));
             }
-            return self.trust(request, name, &observed, is_dry_run).await;
+            return self.amend(request, name, is_dry_run, |it| it.trust(&observed)).await;
         }
         record.check_verified()?;
+        if declares_safe {
+            if new != *old {
+                return Err(Error::rejected("--safe_disks cannot be combined with a change"));
+            }
+            let declare = |record: &mut Record| {
+                record
+                    .lockout
+                    .declare_safe(&changes.safe_disks)
+                    .map_err(Error::Rejected)?;
+                Ok(vec!["these machines no longer call for a rotation".to_owned()])
+            };
+            return self.amend(request, name, is_dry_run, declare).await;
+        }
         check(record, &new, &records, &observed).map_err(Error::rejected)?;
         // Anything else must be possible while agents are missing.
         if !Size::of(old).covers(Size::of(&new)) || new.members > old.members || new.attributes != old.attributes {

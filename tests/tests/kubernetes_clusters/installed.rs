@@ -8,6 +8,7 @@ use anyhow::{Result, ensure};
 use cluster_tests::http;
 use cluster_tests::kube::fleet::{eventually, eventually_says, items, text};
 use cluster_tests::kube::managed::Servers;
+use cluster_tests::kube::stage::uids;
 use cluster_tests::kube::{Api, kubectl_program};
 use cluster_tests::releases::previous_binary;
 use serde_json::json;
@@ -15,6 +16,8 @@ use serde_json::json;
 use crate::kubernetes_nodes::deployment;
 
 pub(super) const STATUS: &str = "mesoraft kubernetes status prod 2>&1 || true";
+/// Part of the error for a certificate that the API servers reject.
+const REVOKED: &str = "this-node-has-left-the-cluster";
 
 pub(super) fn status_says(servers: &Servers, part: &str) -> Result<()> {
     eventually_says(part, || servers.run(1, STATUS))
@@ -47,7 +50,7 @@ pub(super) fn access(servers: &Servers, node: usize, member: usize) -> Result<[b
             kubectl.display()
         );
         match servers.run(node, &script).map_err(|error| error.to_string()) {
-            Err(error) if error.contains(refusal) => Ok(false),
+            Err(error) if error.contains(refusal) || error.contains(REVOKED) => Ok(false),
             Err(error) if !error.contains("AlreadyExists") => anyhow::bail!(error),
             _ => Ok(true),
         }
@@ -82,6 +85,11 @@ pub(super) fn pin_a_pod(api: &Api, node: usize) -> Result<()> {
 fn revoke_and_join_again(servers: &Servers, api: &Api) -> Result<()> {
     pin_a_pod(api, 3)?;
     assert_eq!(access(servers, 3, 2)?, [true; 4]);
+    check_serving_certificate(servers, api, 3)?;
+    keep_certificate(servers, 3, "revoked.pem")?;
+    let watch = with_certificate("revoked.pem", "get services --watch")?;
+    servers.run(1, &format!("({watch}; touch watch.ended) >watch.log 2>&1 </dev/null &"))?;
+    eventually_says("ClusterIP", || servers.run(1, "cat watch.log; test ! -e watch.ended"))?;
     servers.run(1, "systemctl stop mesoraft-kubernetes-manager")?;
     status_says(servers, "no manager is active")?;
     let said = servers.run(1, &format!("mesoraft identities revoke {}", Servers::ip(3)))?;
@@ -96,12 +104,80 @@ fn revoke_and_join_again(servers: &Servers, api: &Api) -> Result<()> {
     })?;
     status_says(servers, "1/1 ready")?;
 
-    // Without a certificate it needs the new token.
-    servers.run(3, "rm /var/lib/mesoraft-node/kubeconfig")?;
+    eventually("its watch has ended", || servers.run(1, "test -e watch.ended"))?;
+
     join(servers, 3, "--kubernetes")?;
+    wait_for_successor(servers, api, "revoked.pem")
+}
+
+/// A machine at the address of server 3 takes its place, although that has never left.
+fn reinstall(servers: &mut Servers, api: &Api) -> Result<()> {
+    keep_certificate(servers, 3, "replaced.pem")?;
+    servers.destroy(3)?;
+    servers.add(3)?;
+    join(servers, 3, "--kubernetes")?;
+    wait_for_successor(servers, api, "replaced.pem")
+}
+
+/// Server 3 gets its pod and its Secret, and the former certificate of that name opens nothing.
+fn wait_for_successor(servers: &Servers, api: &Api, former: &str) -> Result<()> {
+    eventually("the node has a certificate", || {
+        servers.run(3, "test -e /var/lib/mesoraft-node/pki/kubelet-server-current.pem")
+    })?;
+    for words in ["get secret kept", "get services"] {
+        let error = servers.run(1, &with_certificate(former, words)?).err();
+        ensure!(
+            error.as_ref().is_some_and(|it| it.to_string().contains(REVOKED)),
+            "{words}: {error:?}"
+        );
+    }
     status_says(servers, "2/2 ready")?;
-    assert_eq!(access(servers, 3, 2)?[1..], [true; 3]);
-    Ok(())
+    api.kubectl(&["rollout", "restart", "deployment/pinned"])?;
+    eventually("the pod runs", || api.wait_for_ready("pinned", 1))?;
+    eventually("the node has access", || {
+        let access = access(servers, 3, 2)?;
+        ensure!(access == [true; 4], "{access:?}");
+        Ok(())
+    })
+}
+
+/// Copies a kubelet's certificate and key into the servers' folder.
+fn keep_certificate(servers: &Servers, node: usize, file: &str) -> Result<()> {
+    servers
+        .run(
+            node,
+            &format!("cp -L /var/lib/mesoraft-node/pki/kubelet-client-current.pem {file}"),
+        )
+        .map(drop)
+}
+
+/// A command for the member on server 2.
+fn with_certificate(file: &str, words: &str) -> Result<String> {
+    Ok(format!(
+        "{} --kubeconfig=/dev/null --server=https://{}:6443 --insecure-skip-tls-verify --client-certificate={file} \
+         --client-key={file} {words}",
+        kubectl_program()?.display(),
+        Servers::ip(2)
+    ))
+}
+
+/// The kubelet's certificate is the cluster's and names only its host, and the API server insists on one.
+fn check_serving_certificate(servers: &Servers, api: &Api, node: usize) -> Result<()> {
+    let ip = Servers::ip(node);
+    let health = || api.kubectl(&["get", "--raw", &format!("/api/v1/nodes/{ip}/proxy/healthz")]);
+    eventually_says("ok", health)?;
+    let presented = format!(
+        "openssl s_client -connect {ip}:10250 -CAfile /var/lib/mesoraft-node/ca.crt -verify_return_error </dev/null 2>/dev/null |
+        openssl x509 -noout -ext subjectAltName | tail -1"
+    );
+    let names = servers.run(node, &presented)?;
+    ensure!(names == format!("IP Address:{ip}"), "{names}");
+    servers
+        .run(
+            2,
+            "grep -qs kubelet-certificate-authority /proc/$(pgrep -of ^./kube-apiserver)/cmdline",
+        )
+        .map(drop)
 }
 
 /// Returns the names of the Secrets that were acknowledged.
@@ -176,12 +252,21 @@ fn machines_that_have_left_are_locked_out_and_a_rebuild_loses_no_write() -> Resu
     status_says(&servers, "2/2 ready")?;
 
     revoke_and_join_again(&servers, &api)?;
+    reinstall(&mut servers, &api)?;
 
     let said = servers.run(2, "mesoraft leave --yes")?;
     ensure!(said.contains("`mesoraft kubernetes rotate prod`"), "{said}");
     wait_for_removal(&api, 2)?;
     wait_for_lockout(&servers, 2, 3)?;
     status_says(&servers, "1/1 healthy")?;
+    eventually_says("--safe_disks", || servers.run(1, "mesoraft status"))?;
+    servers.run(
+        1,
+        &format!("mesoraft kubernetes update prod --safe_disks={}", Servers::ip(2)),
+    )?;
+    eventually("the warning has ended", || {
+        servers.run(1, "! mesoraft status 2>&1 | grep 'knows the keys'")
+    })?;
 
     let acknowledged = cut_power_during_writes(&mut servers, &api, &[3])?;
     rebuild_before_etcd_has_run(&mut servers)?;
@@ -200,6 +285,7 @@ fn soak_upgraded_managers_lock_out_a_machine_that_the_previous_release_has_revok
     join(&servers, 3, "--kubernetes")?;
     status_says(&servers, "2/2 ready")?;
     pin_a_pod(&api, 3)?;
+    keep_certificate(&servers, 3, "revoked.pem")?;
     servers.run(1, &format!("mesoraft identities revoke {}", Servers::ip(3)))?;
 
     let upgrade = format!(
@@ -210,6 +296,12 @@ fn soak_upgraded_managers_lock_out_a_machine_that_the_previous_release_has_revok
     servers.run(1, &upgrade)?;
     wait_for_removal(&api, 3)?;
     wait_for_lockout(&servers, 3, 2)?;
+    eventually_says(REVOKED, || {
+        Ok(format!(
+            "{:?}",
+            servers.run(1, &with_certificate("revoked.pem", "get services")?)
+        ))
+    })?;
     // The previous release's framework passes the new token on.
     servers.destroy(3)?;
     servers.add(4)?;
@@ -224,5 +316,17 @@ fn soak_upgraded_managers_lock_out_a_machine_that_the_previous_release_has_revok
     eventually_says(&Servers::ip(4), policy)?;
     servers.power_on(4)?;
     status_says(&servers, "2/2 ready")?;
+
+    // Upgraded agents give their kubelets signed certificates, while the pods keep running.
+    api.apply(&deployment("steady", 2, "24Mi"))?;
+    let pods = eventually("the pods run", || api.wait_for_ready("steady", 2))?;
+    for number in [2, 4] {
+        let install = format!("ln -sf {} /usr/local/bin/mesoraft", current.display());
+        servers.run(number, &format!("{install}; systemctl restart mesoraft-agent"))?;
+    }
+    eventually("the API server verifies the kubelets", || {
+        check_serving_certificate(&servers, &api, 4)
+    })?;
+    ensure!(uids(&eventually("the pods run", || api.wait_for_ready("steady", 2))?) == uids(&pods));
     servers.passed()
 }

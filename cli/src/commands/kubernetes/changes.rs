@@ -65,6 +65,10 @@ pub(super) struct ChangeFlags {
     #[arg(long = "trust_record")]
     trust_record: bool,
 
+    /// Comma-separated addresses of former members' machines whose disks are erased or safe, so that no rotation is needed
+    #[arg(long = "safe_disks", value_name = "ADDRESSES", value_delimiter = ',')]
+    safe_disks: Vec<std::net::Ipv4Addr>,
+
     // These are accepted so that the manager can say why they cannot change.
     #[arg(long = "pod_network", hide = true)]
     pod_network: Option<PodNetwork>,
@@ -104,6 +108,7 @@ impl ChangeFlags {
         changes.disabled_addons = self.disabled_addons.as_deref().map(addon_set);
         changes.enabled_addons = addon_set(&self.enabled_addons);
         changes.trust_record = self.trust_record;
+        changes.safe_disks = self.safe_disks.into_iter().collect();
         changes.certificate_seconds = self.certificate_lifetime.map(|it| it.0.as_secs());
         Ok(changes)
     }

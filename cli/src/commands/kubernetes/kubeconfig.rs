@@ -12,7 +12,7 @@ use user_text::Kind;
 
 use crate::commands::snapshot::target::Target;
 use crate::duration::MesosDuration;
-use crate::output::{say, shown, write_lines};
+use crate::output::{complain, say, shown, write_lines};
 
 const LISTS: [&str; 3] = ["clusters", "contexts", "users"];
 
@@ -55,6 +55,22 @@ pub(super) async fn run(args: Args, client: &Client) -> Result<()> {
         None => client.kubeconfig(name, valid_for).await?,
     };
     let mut issued: Value = serde_json::from_str(&text).context("invalid response from the manager")?;
+    if let [current, _, ..] = entries(&issued, "clusters") {
+        let (server, managers) = (
+            current["cluster"]["server"].as_str().unwrap_or_default(),
+            client.overview().await?.managers,
+        );
+        if let Some(own) = managers
+            .iter()
+            .find(|it| server.starts_with(&format!("https://{}:", it.host)))
+        {
+            complain(&format!(
+                "warning: while {} is down, switch to another of its contexts. To avoid that, give the servers one DNS name with \
+                 `mesoraft init --names`, or the managers --api_host, and repeat this command",
+                own.host
+            ));
+        }
+    }
     if let Some(context) = &args.context {
         rename(&mut issued, context);
     }

@@ -56,8 +56,7 @@ spec:
         - --cert-dir=/tmp
         - --metric-resolution=15s
         - --kubelet-preferred-address-types=InternalIP
-        # Kubelets sign their own serving certificates.
-        - --kubelet-insecure-tls
+        - "--kubelet-insecure-tls=%INSECURE_KUBELETS%"
         resources: {requests: {cpu: 50m, memory: 100Mi}}
         readinessProbe: {httpGet: {path: /readyz, port: 10250, scheme: HTTPS}, periodSeconds: 2, timeoutSeconds: 5}
         securityContext:

@@ -18,6 +18,7 @@ pub(crate) use self::objects::Object;
 pub(crate) use self::observe::{Nodes, observe};
 pub(crate) use self::unserved::unserved;
 use crate::programs::Release;
+use crate::record::Record;
 
 /// The add-ons of `--disable_addons`, and their manifests.
 pub(crate) const OPTIONAL: [(&str, &str); 4] = [
@@ -26,6 +27,8 @@ pub(crate) const OPTIONAL: [(&str, &str); 4] = [
     ("local-path", include_str!("local-path.yaml")),
     (Spec::NETWORK_POLICY, include_str!("network-policy.yaml")),
 ];
+/// With these bindings, kube-controller-manager would sign the kubelets' certificates before the manager does.
+const APPROVALS: [&str; 2] = ["mesoraft-nodes-join", "mesoraft-nodes-renew"];
 const COREDNS: &str = "coredns";
 /// The manifests' placeholders for registries, and their defaults.
 const REGISTRIES: [(&str, &str); 3] = [
@@ -37,12 +40,12 @@ const REGISTRIES: [(&str, &str); 3] = [
 /// Creates or updates all objects. The nodes are to run `release`, which they fetch from `base_url`.
 pub(crate) async fn apply(
     client: &Client,
-    spec: &Spec,
+    record: &Record,
     release: &Release,
     base_url: &str,
     api_servers: &[SocketAddr],
-    generation: u64,
 ) -> Result<()> {
+    let (spec, generation, verifies) = (&record.spec, record.state.node_generation, record.verifies_kubelets());
     let mut files = release.files.clone();
     files.retain(|name, _| NodeRelease::FILES.contains(&name.as_str()));
     let config = NodesConfig {
@@ -52,6 +55,7 @@ pub(crate) async fn apply(
             files,
         },
         api_servers: api_servers.to_vec(),
+        signs_kubelets: crate::overrides::certifies_kubelets(spec),
     };
     let config_map = json!({
         "apiVersion": "v1",
@@ -59,9 +63,9 @@ pub(crate) async fn apply(
         "metadata": {"name": NodesConfig::NAME, "namespace": NodesConfig::NAMESPACE},
         "data": {NodesConfig::KEY: serde_json::to_string(&config)?, NodesConfig::GENERATION_KEY: generation.to_string()},
     });
-    let mut outcome = apply_all(client, &[vec![config_map], objects(spec, true)?].concat()).await;
+    let mut outcome = apply_all(client, &[vec![config_map], objects(spec, verifies, true)?].concat()).await;
     // In reverse, so that an aggregated API goes before its server.
-    for object in objects(spec, false)?.iter().rev() {
+    for object in objects(spec, verifies, false)?.iter().rev() {
         outcome = outcome.and(Object::read(client, object).await?.delete().await);
     }
     outcome
@@ -85,7 +89,7 @@ pub(crate) fn concise(error: kube::Error) -> anyhow::Error {
 }
 
 /// Those that the cluster has, or else those that it must not have.
-fn objects(spec: &Spec, are_wanted: bool) -> Result<Vec<Value>> {
+fn objects(spec: &Spec, verifies_kubelets: bool, are_wanted: bool) -> Result<Vec<Value>> {
     let mut manifests = vec![
         (true, include_str!("nodes.yaml")),
         (true, include_str!("../../../../docs/kubernetes/nodes-rbac.yaml")),
@@ -103,6 +107,7 @@ fn objects(spec: &Spec, are_wanted: bool) -> Result<Vec<Value>> {
     let node_ports = crate::overrides::values(spec, "kube-apiserver", "service-node-port-range").pop();
     let mut variables = vec![
         ("%NAME%", spec.name.as_str()),
+        ("%INSECURE_KUBELETS%", if verifies_kubelets { "false" } else { "true" }),
         ("%POD_CIDR%", &pods),
         ("%DNS_IP%", &dns),
         ("%SERVICE_CIDR%", &services),
@@ -113,8 +118,10 @@ fn objects(spec: &Spec, are_wanted: bool) -> Result<Vec<Value>> {
     ];
     variables.extend(REGISTRIES.map(|(placeholder, default)| (placeholder, repository.unwrap_or(default))));
     let mut objects = Vec::new();
-    for (_, manifest) in manifests.into_iter().filter(|(is_wanted, _)| *is_wanted == are_wanted) {
-        objects.extend(serde_saphyr::from_multiple::<Value>(manifest)?);
+    for (is_wanted, manifest) in manifests {
+        let is_approval = |object: &Value| APPROVALS.iter().any(|name| object["metadata"]["name"] == *name);
+        let all = serde_saphyr::from_multiple::<Value>(manifest)?.into_iter();
+        objects.extend(all.filter(|object| (is_wanted && !is_approval(object)) == are_wanted));
     }
     objects.iter_mut().for_each(|object| substitute(object, &variables));
     Ok(objects)
@@ -137,7 +144,7 @@ mod tests {
     use super::*;
 
     fn rendered(spec: &Spec) -> String {
-        Value::from(objects(spec, true).unwrap()).to_string()
+        Value::from(objects(spec, true, true).unwrap()).to_string()
     }
 
     #[test]
@@ -161,14 +168,10 @@ mod tests {
     }
 
     #[test]
-    fn an_earlier_cluster_enforces_policies_only_on_request() {
-        let old: Spec = serde_json::from_str(r#"{"disabled_addons": ["coredns"]}"#).unwrap();
-        let enforces = |changes: &str| {
-            let changes: kubernetes_api::Changes = serde_json::from_str(changes).unwrap();
-            rendered(&changes.apply(&old).unwrap()).contains("kube-router")
-        };
-        assert!(!enforces("{}") && !enforces(r#"{"disabled_addons": []}"#));
-        assert!(enforces(r#"{"enabled_addons": ["network-policy"]}"#));
+    fn an_earlier_cluster_enforces_policies_unless_that_is_disabled() {
+        let enforces = |stored: &str| rendered(&serde_json::from_str(stored).unwrap()).contains("kube-router");
+        assert!(enforces("{}") && enforces(r#"{"network_policies": false}"#));
+        assert!(!enforces(r#"{"disabled_addons": ["network-policy"]}"#));
     }
 
     #[test]

@@ -11,6 +11,7 @@ use kube::{Client, ResourceExt};
 use kubernetes_api::{NodeCounts, NodesConfig, ProgramExit, Spec, Version, Wait};
 
 use super::concise;
+use crate::cluster::node_certificates::CERTIFIED;
 use crate::plan::observed::Agent;
 use crate::state::{Operation, State};
 
@@ -41,6 +42,8 @@ pub(crate) struct Nodes {
     /// Otherwise only the wanted number is known.
     pub(crate) are_listed: bool,
     pub(crate) counts: NodeCounts,
+    /// There are some, and each has got a serving certificate.
+    pub(crate) are_certified: bool,
     /// The agents that have a Node and are not registered.
     pub(crate) absent: BTreeSet<String>,
     /// The names of all Nodes, by agent.
@@ -185,6 +188,7 @@ pub(crate) async fn observe(
     }
     Ok(Nodes {
         are_listed: true,
+        are_certified: !nodes.is_empty() && nodes.values().all(|it| it.annotations().contains_key(CERTIFIED)),
         absent: absent.into_keys().collect(),
         names: nodes
             .iter()

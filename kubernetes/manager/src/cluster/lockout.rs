@@ -1,7 +1,8 @@
 //! Ends the access of machines that have left.
 //!
-//! A kubelet may read the Secrets of the pods that name its node, so those are deleted. An admission policy rejects its writes,
-//! and with them its registration and the renewal of its certificate. The bootstrap token would get it one for any other name.
+//! A kubelet may read the Secrets of the pods that name its node, so those are deleted. An admission policy rejects its writes
+//! until the API servers have restarted with its [revocation](super::authorization), and keeps the name from being used again
+//! before. The bootstrap token would get it a certificate for any other name.
 
 use anyhow::Result;
 use futures_util::future::try_join_all;
@@ -45,7 +46,7 @@ fn policy(lockout: &Lockout) -> [Value; 2] {
         "matchConditions": [{"name": "concerns-a-node", "expression": format!("{is_node} || ({creates})")}],
         "validations": [{
             "expression": format!("!(({node}) in {})", Value::from_iter(lockout.nodes.keys().cloned())),
-            "message": "the node's machine has left the cluster; it is accepted again once its Mesos agent is active",
+            "message": "the node's machine has left the cluster; it is accepted again soon after its Mesos agent is active",
             "reason": "Forbidden",
         }],
     });
@@ -69,10 +70,16 @@ pub(super) async fn apply(client: &Client, lockout: &Lockout) -> Result<()> {
     if lockout.token_replaced_at == 0 {
         return outcome;
     }
-    // A token that is merely being renewed has to last until all frameworks have its successor.
-    let current = lockout.token_replaced_at.to_string();
-    let is_known = |token: &Secret| token.annotations().get(TOKEN_REPLACED_AT) != Some(&current);
-    outcome.and(delete_tokens(client, is_known).await)
+    outcome.and(delete_tokens(client, |token| !is_current_token(lockout, token)).await)
+}
+
+/// A token that is merely being renewed has to last until all frameworks have its successor.
+pub(super) fn is_current_token(lockout: &Lockout, token: &Secret) -> bool {
+    let replaced_at = token
+        .annotations()
+        .get(TOKEN_REPLACED_AT)
+        .and_then(|it| it.parse().ok());
+    replaced_at.unwrap_or(0) == lockout.token_replaced_at
 }
 
 /// Deletes a Node after its pods. Returns what it still waits for.

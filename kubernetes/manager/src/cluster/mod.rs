@@ -1,9 +1,11 @@
 //! The active manager's loop for one cluster: observe, plan, store, act.
 
 mod actions;
+mod authorization;
 mod clients;
 pub(crate) mod etcd;
 mod lockout;
+pub(crate) mod node_certificates;
 mod nodes_framework;
 mod observe;
 mod rotation;
@@ -29,15 +31,16 @@ use self::nodes_framework::IdentityCheck;
 use self::subscription::Subscription;
 use self::workloads::Workloads;
 use crate::component::REPORT_INTERVAL;
-use crate::discovery;
 use crate::fleet::Fleet;
 use crate::leadership::Leadership;
 use crate::plan::observed::Observed;
 use crate::plan::{Action, decide};
 use crate::record::Record;
+use crate::record::lockout::Machines;
 use crate::service::Shared;
 use crate::sizing::Size;
 use crate::state::{Component, Operation};
+use crate::{discovery, overrides};
 
 /// The time between two plans: at least, while something is unfinished, and otherwise.
 const INTERVAL_MIN: Duration = Duration::from_millis(200);
@@ -138,8 +141,18 @@ impl Driver {
         let mut prepared = self.prepare(record, &observed).await?;
         if record.verification.is_none() && observed.newest_generation() <= record.generation {
             let active = fleet.active_nodes();
-            let departed = self.workloads.departed(record, &observed, &active);
-            prepared.update_lockout(&departed, &active, observed.now);
+            let mut api_servers = observed.tasks.iter().filter(|it| it.component == Component::ApiServer);
+            let machines = Machines {
+                departed: self.workloads.departed(record, &observed, &active),
+                active,
+                displaced: findings.displaced,
+                left: &observed.marked_gone | &observed.revoked,
+                is_api_current: api_servers.all(|it| it.is_current),
+            };
+            prepared.update_lockout(&machines, observed.now);
+            // An operator who has had certificates of their own may give them up.
+            prepared.are_kubelets_certified = overrides::certifies_kubelets(&record.spec)
+                && (record.are_kubelets_certified || findings.nodes.are_certified);
         }
         if prepared != *record {
             // The observations say which tasks are current for the old record.

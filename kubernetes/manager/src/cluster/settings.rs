@@ -8,6 +8,7 @@ use anyhow::Result;
 use base64::prelude::{BASE64_STANDARD, Engine};
 use serde_json::{Value, json};
 
+use super::authorization;
 use super::etcd::{CLIENT_PORT, member_name};
 use super::task::Blueprint;
 use crate::component::protocol::{Data, Origin, Settings, VOLUME};
@@ -61,10 +62,9 @@ pub(super) fn settings(blueprint: &Blueprint<'_>, task: &str, etcd: Option<&Memb
         Component::Scheduler => builder.scheduler()?,
         Component::Framework => builder.framework(config)?,
     }
-    builder
-        .settings
-        .arguments
-        .extend(record.spec.flags.get(component.name()).cloned().unwrap_or_default());
+    let mut flags = record.spec.flags.get(component.name()).cloned().unwrap_or_default();
+    flags.retain(|flag| component != Component::ApiServer || !authorization::is_in_file(flag));
+    builder.settings.arguments.extend(flags);
     Ok(builder.settings)
 }
 
@@ -218,12 +218,7 @@ impl Builder<'_> {
         self.flag("advertise-address", &ip);
         self.flag("secure-port", API_PORT);
         self.flag("allow-privileged", true);
-        // The operator's modes are appended, and none may be given twice.
-        for mode in ["Node", "RBAC"] {
-            if !self.operator_lists("authorization-mode", mode) {
-                self.flag("authorization-mode", mode);
-            }
-        }
+        self.authorize();
         self.flag("enable-admission-plugins", "NodeRestriction");
         self.limit_load();
         self.flag("enable-bootstrap-token-auth", true);
@@ -239,6 +234,12 @@ impl Builder<'_> {
 
         let kubelet = serving.client("kube-apiserver-kubelet-client", Some(crate::pki::ADMINS), expires_at)?;
         self.identity("kubelet-client-certificate", "kubelet-client-key", &kubelet);
+        if self.record.verifies_kubelets() {
+            self.file(
+                "kubelet-certificate-authority",
+                &self.keys.trust(|it| &it.kubernetes).bundle,
+            );
+        }
         self.flag("kubelet-preferred-address-types", "InternalIP,ExternalIP,Hostname");
 
         let proxy = secrets.front_proxy.client("front-proxy-client", None, expires_at)?;
@@ -281,6 +282,15 @@ impl Builder<'_> {
         self.settings.health_user = Some(probe.user());
         self.settings.health_url = format!("https://127.0.0.1:{API_PORT}/readyz");
         Ok(())
+    }
+
+    fn authorize(&mut self) {
+        const KUBECONFIG: &str = "revoked-nodes.kubeconfig";
+        let kubeconfig = self.kubeconfig_at(authorization::REJECTING_SERVER.to_owned(), &json!({}));
+        self.settings.files.insert(KUBECONFIG.to_owned(), kubeconfig);
+        let path = self.settings.private_dir.join(KUBECONFIG).display().to_string();
+        let configuration = authorization::configuration(&self.record.spec, &self.record.lockout, &path);
+        self.file("authorization-config", &configuration.to_string());
     }
 
     /// Makes the API server queue or reject what the member cannot bear.

@@ -1,6 +1,6 @@
 //! Turns the observations and the plan into what operators see.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use kubernetes_api::{Backups, ComponentStatus, Database, Details, MemberStatus, Phase, Status};
 
@@ -28,7 +28,7 @@ pub(super) fn full(record: &Record, observed: &Observed, plan: &Plan, backups: O
         describe_resources(&mut details, observed, member);
     }
     details.warnings.extend(volume_warnings(record, observed));
-    details.warnings.extend(lockout_warnings(record, observed));
+    details.warnings.extend(lockout_warnings(record));
     let hosts = record.lockout.member_hosts.iter();
     details.member_hosts = hosts.map(|(agent, ip)| (agent.clone(), ip.to_string())).collect();
     let warnings = &mut details.warnings;
@@ -57,18 +57,17 @@ pub(super) fn full(record: &Record, observed: &Observed, plan: &Plan, backups: O
     Status { details, ..status }
 }
 
-fn lockout_warnings(record: &Record, observed: &Observed) -> Vec<String> {
+fn lockout_warnings(record: &Record) -> Vec<String> {
     let (lockout, name) = (&record.lockout, &record.spec.name);
-    let revoked = lockout
-        .member_hosts
-        .iter()
-        .filter(|(id, _)| observed.revoked.contains(id));
-    let mut warnings = Vec::from_iter(revoked.map(|(_, ip)| {
+    let exposed = BTreeSet::from_iter(lockout.exposed.values().map(ToString::to_string));
+    let exposed = Vec::from_iter(exposed).join(",");
+    let mut warnings = Vec::from_iter((!exposed.is_empty()).then(|| {
         format!(
-            "the revoked machine {ip} has run a member, and knows the keys; run `mesoraft kubernetes rotate {name}`"
+            "a machine that has left has run a member, and knows the keys: {exposed}; run `mesoraft kubernetes rotate {name}`, \
+             or if the disk is safe, `mesoraft kubernetes update {name} --safe_disks={exposed}`"
         )
     }));
-    warnings.extend((lockout.nodes.len() >= NODES_MAX).then(|| {
+    warnings.extend((lockout.revoked.len() >= NODES_MAX).then(|| {
         format!(
             "only the last {NODES_MAX} machines that have left are locked out; run `mesoraft kubernetes rotate {name} \
              --keys=authorities`"

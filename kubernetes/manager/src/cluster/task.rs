@@ -103,6 +103,8 @@ pub(super) fn revision(config: &Config, record: &Record, member: u64, component:
             keys.accepted(|it| &it.service_account_key),
             record.encryption_keys(),
             record.api_names,
+            record.lockout.revoked,
+            record.verifies_kubelets(),
         ]),
         Component::ControllerManager => json!([front_proxy, kubernetes, accounts]),
         Component::Scheduler => json!(kubernetes),

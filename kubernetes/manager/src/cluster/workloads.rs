@@ -18,6 +18,7 @@ use tokio::time::{Instant, timeout};
 
 use super::clients::Clients;
 use super::lockout;
+use super::node_certificates::Signer;
 use crate::addons::{Nodes, Object};
 use crate::pki::ADMINS;
 use crate::plan::observed::{Agent, Observed};
@@ -48,6 +49,7 @@ fn inputs(record: &Record) -> Value {
         state.issued_at,
         state.rotation.map(|it| (it.stage, it.is_rolled_out)),
         api_servers(state),
+        record.verifies_kubelets(),
     ])
 }
 
@@ -64,6 +66,8 @@ pub(super) struct Findings {
     pub(super) is_provisioned: bool,
     pub(super) nodes: Nodes,
     pub(super) are_objects_rotated: bool,
+    /// See [`Machines::displaced`](crate::record::lockout::Machines::displaced).
+    pub(super) displaced: BTreeMap<String, String>,
     /// Warnings about objects that nothing serves.
     pub(super) unserved: Vec<String>,
     unserved_at: Option<Instant>,
@@ -187,6 +191,7 @@ impl Workloads {
                 gone: &observed.gone | &observed.revoked,
                 findings: Findings {
                     nodes: Nodes::default(),
+                    displaced: BTreeMap::new(),
                     unserved: self.findings.unserved.clone(),
                     ..self.findings
                 },
@@ -247,7 +252,7 @@ impl Refresh {
             let (release, servers) = (self.record.release(state.node_version)?, api_servers(state));
             let apply = async {
                 let own = addons::apply_all(&client, &[admins]).await;
-                own.and(addons::apply(&client, spec, release, &self.base_url, &servers, state.node_generation).await)
+                own.and(addons::apply(&client, &self.record, release, &self.base_url, &servers).await)
             };
             let outcome = timeout(APPLY_TIMEOUT, apply).await.context("cannot apply the add-ons");
             self.findings.has_addons = matches!(outcome, Ok(Ok(())));
@@ -261,6 +266,19 @@ impl Refresh {
         .context("cannot list the nodes")??;
         let removals = self.remove_nodes(&client).await;
         self.findings.nodes.waits.extend(removals);
+        let names = self.findings.nodes.names.iter();
+        let signer = Signer {
+            client: &client,
+            record: &self.record,
+            addresses: names
+                .filter_map(|(id, name)| Some((name.as_str(), self.agents.get(id)?.ip)))
+                .collect(),
+        };
+        let signed = timeout(APPLY_TIMEOUT, signer.sign_pending())
+            .await
+            .context("cannot sign the nodes' certificates")??;
+        self.findings.displaced = signed.displaced;
+        self.findings.nodes.waits.extend(signed.waits);
         applied?;
         if let Some(rotation) = state
             .rotation

@@ -39,6 +39,21 @@ pub(crate) fn values<'a>(spec: &'a Spec, program: &str, name: &str) -> Vec<&'a s
         .collect()
 }
 
+/// False if the operator's own certificates are in use, or a cloud provider gives the Nodes addresses that no agent vouches for.
+pub(crate) fn certifies_kubelets(spec: &Spec) -> bool {
+    let config = kubernetes::parse_kubelet_config(spec.kubelet_config.as_deref().unwrap_or_default());
+    let flags = [
+        (Component::ApiServer.name(), "kubelet-certificate-authority"),
+        (KUBELET, "cloud-provider"),
+        (KUBELET, "tls-cert-file"),
+        (KUBELET, "rotate-server-certificates"),
+    ];
+    flags
+        .iter()
+        .all(|(program, name)| values(spec, program, name).is_empty())
+        && config.is_ok_and(|it| it["tlsCertFile"].is_null() && it["serverTLSBootstrap"].is_null())
+}
+
 /// As Go parses it.
 pub(crate) fn is_true(value: &str) -> bool {
     ["1", "t", "T", "true", "True", "TRUE"].contains(&value)

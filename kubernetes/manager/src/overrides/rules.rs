@@ -142,7 +142,7 @@ const API_SERVER: &[Row] = &[
         "",
     ),
     (
-        "max-requests-inflight max-mutating-requests-inflight shutdown-*",
+        "max-requests-inflight max-mutating-requests-inflight shutdown-* kubelet-certificate-authority",
         Free,
         "",
     ),

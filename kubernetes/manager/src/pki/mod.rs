@@ -6,7 +6,7 @@ use anyhow::Result;
 use base64::prelude::{BASE64_STANDARD, Engine};
 use kubernetes::certificates::{Subject, new_key};
 use kubernetes_api::RotatedKeys;
-use openssl::pkey::{PKey, Private};
+use openssl::pkey::{HasPublic, PKey, Private};
 use openssl::rsa::Rsa;
 use openssl::x509::X509;
 use serde::{Deserialize, Serialize};
@@ -149,7 +149,7 @@ impl Authority {
         })
     }
 
-    fn certify(&self, subject: &Subject<'_>, key: &PKey<Private>) -> Result<String> {
+    pub(crate) fn certify(&self, subject: &Subject<'_>, key: &PKey<impl HasPublic>) -> Result<String> {
         let issuer = X509::from_pem(self.identity.certificate.as_bytes())?;
         let signer = PKey::private_key_from_pem(self.identity.key.as_bytes())?;
         Ok(String::from_utf8(subject.issue(key, &issuer, &signer)?.to_pem()?)?)

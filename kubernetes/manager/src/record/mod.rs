@@ -88,6 +88,9 @@ pub(crate) struct Record {
     /// The id of the identity that the masters have issued for the nodes' framework, if they issue any.
     #[serde(default)]
     pub(crate) nodes_identity: Option<String>,
+    /// No kubelet still has the self-signed serving certificate of release 0.7.0.
+    #[serde(default)]
+    pub(crate) are_kubelets_certified: bool,
 }
 
 /// The role of the reservations. Pods cannot take those of a subrole, but the quota of their role covers it.
@@ -126,6 +129,7 @@ impl Record {
             verification: None,
             is_placeholder: false,
             nodes_identity: None,
+            are_kubelets_certified: true,
             spec,
             secrets,
             api_port: 0,
@@ -203,6 +207,11 @@ impl Record {
 
     pub(crate) fn nodes_framework(&self) -> String {
         format!("{}-nodes-{}", self.uid, self.nodes_teardowns)
+    }
+
+    /// Whether the API servers and metrics-server verify the kubelets' serving certificates.
+    pub(crate) fn verifies_kubelets(&self) -> bool {
+        self.are_kubelets_certified && crate::overrides::certifies_kubelets(&self.spec)
     }
 
     pub(crate) fn expires_at(&self) -> u64 {

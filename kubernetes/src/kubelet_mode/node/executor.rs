@@ -333,7 +333,7 @@ impl Node {
             .as_mut()
             .and_then(|(_, settings)| settings.managed.as_mut())
         {
-            Some(managed) => self.api.keep(&mut managed.api_servers, self.services.has_joined()),
+            Some(managed) => self.api.keep(managed, self.services.has_joined()),
             None => Ok(()),
         }
     }

@@ -23,6 +23,7 @@ use crate::names::KUBELET_LABEL;
 /// The kubelet keeps this link at its newest client certificate.
 pub(super) const CERTIFICATE: &str = "pki/kubelet-client-current.pem";
 const BOOTSTRAP: &str = "bootstrap.kubeconfig";
+const CONFIG_HEADER: &str = "apiVersion: kubelet.config.k8s.io/v1beta1\nkind: KubeletConfiguration\n";
 const RESOLV_CONF: &str = "/etc/resolv.conf";
 /// The servers behind the stub of systemd-resolved.
 const RESOLVED_UPSTREAMS: &str = "/run/systemd/resolve/resolv.conf";
@@ -150,10 +151,9 @@ impl Services {
         replace(&home("groups.json"), &encode(groups))?;
         groups.create()?;
         replace(&home("kubelet.json"), &encode(&kubelet_config(settings)?))?;
-        let nothing = "apiVersion: kubelet.config.k8s.io/v1beta1\nkind: KubeletConfiguration\n";
         replace(
             &home("kubelet.d/50-framework.conf"),
-            settings.kubelet_config.as_deref().unwrap_or(nothing).as_bytes(),
+            settings.kubelet_config.as_deref().unwrap_or(CONFIG_HEADER).as_bytes(),
         )
     }
 
@@ -175,7 +175,19 @@ impl Services {
         self.lock()?;
         // First, so that the daemons inherit the executor's OOM score. They must run even if it fails.
         let isolated = self.isolate(groups);
-        self.keep_daemons(settings, groups).and(isolated)
+        let configured = self.configure_serving(settings.managed.as_ref().is_some_and(|it| it.signs_kubelets));
+        self.keep_daemons(settings, groups).and(isolated).and(configured)
+    }
+
+    /// A manager can begin to sign while the node runs. The kubelet then restarts, and its pods do not.
+    fn configure_serving(&mut self, is_signed: bool) -> io::Result<()> {
+        let path = home("kubelet.d/40-serving.conf");
+        match (is_signed, path.exists()) {
+            (true, false) => replace(&path, format!("{CONFIG_HEADER}serverTLSBootstrap: true\n").as_bytes())?,
+            (false, true) => fs::remove_file(&path).map_err(at(&path))?,
+            _ => return Ok(()),
+        }
+        self.kubelet.kill()
     }
 
     fn isolate(&mut self, groups: &Groups) -> io::Result<()> {

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::TryStreamExt;
+use kubernetes_api::NodesConfig;
 use seams::Recurring;
 use tokio::net::TcpListener;
 use tokio::sync::{mpsc, watch};
@@ -27,15 +28,16 @@ const WATCH_RETRY: Duration = Duration::from_secs(10);
 pub(crate) struct ApiAccess {
     workers: JoinSet<()>,
     servers: watch::Sender<Vec<SocketAddr>>,
-    updates: Option<mpsc::Receiver<Vec<SocketAddr>>>,
+    updates: Option<mpsc::Receiver<NodesConfig>>,
 }
 
 impl ApiAccess {
-    /// Forwards to `servers`, and updates them when the ConfigMap has changed.
-    pub(crate) fn keep(&mut self, servers: &mut Vec<SocketAddr>, has_joined: bool) -> io::Result<()> {
+    /// Forwards to the servers of `config`. It takes from the ConfigMap what a running node can change.
+    pub(crate) fn keep(&mut self, config: &mut NodesConfig, has_joined: bool) -> io::Result<()> {
         if let Some(Ok(newer)) = self.updates.as_mut().map(mpsc::Receiver::try_recv) {
-            *servers = newer;
+            (config.api_servers, config.signs_kubelets) = (newer.api_servers, newer.signs_kubelets);
         }
+        let servers = &config.api_servers;
         self.servers
             .send_if_modified(|known| std::mem::replace(known, servers.clone()) != *servers);
         if self.servers.is_closed() {
@@ -60,7 +62,7 @@ impl ApiAccess {
     }
 }
 
-async fn keep_watching(updates: mpsc::Sender<Vec<SocketAddr>>) {
+async fn keep_watching(updates: mpsc::Sender<NodesConfig>) {
     let mut trouble = Recurring::default();
     loop {
         if let Err(error) = follow(&updates).await
@@ -73,10 +75,10 @@ async fn keep_watching(updates: mpsc::Sender<Vec<SocketAddr>>) {
 }
 
 /// Ends at the first error, so that the next attempt uses the kubelet's newest certificate.
-async fn follow(updates: &mpsc::Sender<Vec<SocketAddr>>) -> Result<(), Box<dyn std::error::Error + Send + Sync>> {
+async fn follow(updates: &mpsc::Sender<NodesConfig>) -> Result<(), Box<dyn std::error::Error + Send + Sync>> {
     let mut versions = nodes_config::watch(&crate::connect(Some(&home("kubeconfig")), false).await?);
     while let Some((config, _)) = versions.try_next().await? {
-        updates.send(config.api_servers).await?;
+        updates.send(config).await?;
     }
     Ok(())
 }

@@ -72,14 +72,14 @@ impl Installer {
                 network::remove_overlay();
             }
             // The kubelet creates its serving certificate again, which a power loss may have truncated.
-            let stale = if keeps_identity {
-                ["pki/kubelet.crt", "pki/kubelet.key"]
+            let stale: &[&str] = if keeps_identity {
+                &["pki/kubelet.crt", "pki/kubelet.key", "pki/kubelet-server-current.pem"]
             } else {
-                ["kubeconfig", "pki"]
+                &["kubeconfig", "pki"]
             };
             stale
-                .into_iter()
-                .chain(["bootstrap.kubeconfig"])
+                .iter()
+                .chain(&["bootstrap.kubeconfig"])
                 .try_for_each(|name| remove(&home(name)))?;
             network::prepare(&directories, &release)?;
             *is_installed = true;

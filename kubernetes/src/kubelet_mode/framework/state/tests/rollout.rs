@@ -17,6 +17,7 @@ pub(super) fn config(minor: u32) -> NodesConfig {
             files: BTreeMap::new(),
         },
         api_servers: Vec::new(),
+        signs_kubelets: true,
     }
 }
 
