@@ -156,6 +156,12 @@ fn offers_filters_tasks_and_maintenance() -> Result<()> {
     web.follow("t", "TASK_RUNNING", position)?;
     let offers = &expect(port, &question, "in_use", "leave only cpus:0.5")?["offers"];
     ensure!(offers["accepted"] == 1 && offers["declined"] == 1, "{offers}");
+    expect(
+        port,
+        "role=batch&resources=cpus:1",
+        "in_use",
+        "The framework web holds cpus:3.5",
+    )?;
 
     let machines = json!([{"hostname": offer["hostname"], "ip": "127.0.0.1"}]);
     let window = json!({"machine_ids": machines, "unavailability": {"start": {"nanoseconds": 1}}});

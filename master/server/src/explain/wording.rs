@@ -1,5 +1,6 @@
 //! Findings in words. Only the rows of one page are ever put into words.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use authorization::Rights;
@@ -89,6 +90,11 @@ impl Row<'_> {
                 if let Finding::Filtered(until) = finding {
                     verdict.until = Some(*until);
                 }
+                if let Finding::InUse(short) = finding {
+                    verdict
+                        .text
+                        .extend(largest_holder(registry, agent, &short.name, demand, rights));
+                }
                 if reason <= Reason::Filtered && registry.machine_of(agent).is_some() {
                     verdict.text += " Its offers announce maintenance, which frameworks may avoid.";
                 }
@@ -96,6 +102,22 @@ impl Row<'_> {
             }
         }
     }
+}
+
+/// A sentence about the other framework whose tasks have the most of a resource on this agent.
+fn largest_holder(registry: &Registry, agent: &Agent, name: &str, demand: &Demand, rights: &Rights) -> Option<String> {
+    let mut held = BTreeMap::<_, i64>::new();
+    for task in registry.tasks_of_agent(&agent.id).filter(|it| !it.is_terminal()) {
+        *held.entry(&task.framework_id).or_default() += task.resources.quantity(name);
+    }
+    held.retain(|id, amount| *amount > 0 && demand.framework.as_ref() != Some(*id));
+    let (id, amount) = held.into_iter().max_by_key(|(_, amount)| *amount)?;
+    let framework = registry.framework(id).filter(|it| rights.sees_framework(it))?;
+    Some(format!(
+        " The framework {} holds {name}:{}.",
+        framework.info.name,
+        thousandths_to_f64(amount)
+    ))
 }
 
 fn detail(finding: &Finding, reason: Reason, demand: &Demand, rights: &Rights) -> String {
