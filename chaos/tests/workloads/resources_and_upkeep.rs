@@ -1,13 +1,14 @@
 use std::time::Duration;
 
+use chaos::hollow::Fleet;
 use chaos::workload::{Options, Workload};
+use seams::Seams;
 
 use crate::cluster::{Cluster, judge, start};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn frameworks_keep_volumes_while_operators_take_agents_and_a_leader_away() {
     let mut cluster = Cluster::start(3).await;
-    let fleet = cluster.agents(4).await;
     let options = |workload: Workload, rate: f64| Options {
         rate,
         hosts: Workload::Agents.name().to_owned(),
@@ -19,6 +20,9 @@ async fn frameworks_keep_volumes_while_operators_take_agents_and_a_leader_away()
         pace: 10,
         ..cluster.world()
     };
+    // The agents share the pace: an update whose acknowledgement the failover loses holds a drain until it is repeated.
+    let agents = chaos::workload::fleet(&world(), &Workload::Agents.options(), 4);
+    let fleet = Fleet::start(agents, Seams::real()).await.unwrap();
     let running = [
         start(Workload::Tasks, world(), options(Workload::Tasks, 30.0)),
         start(Workload::Volumes, world(), options(Workload::Volumes, 20.0)),
