@@ -153,7 +153,11 @@ fn the_debian_package_is_complete_and_its_units_run() -> Result<()> {
     let folder = tempfile::tempdir()?;
     let control_plane = ControlPlane::start(folder.path())?;
     fs::copy(control_plane.kubeconfig(), server.path("/etc/mesoraft/kubeconfig"))?;
-    server.run("chown mesoraft-kubernetes /etc/mesoraft/kubeconfig; systemctl start mesoraft-kubernetes")?;
+    server.run(
+        "chown mesoraft-kubernetes /etc/mesoraft/kubeconfig
+        echo OPTIONS=--nodes=tasks >> /etc/mesoraft/kubernetes
+        systemctl start mesoraft-kubernetes",
+    )?;
     control_plane.kubectl(&[
         "run",
         "probe",
