@@ -30,6 +30,8 @@ impl NodesConfig {
     pub const GENERATION_KEY: &str = "generation";
     /// The label in which the framework publishes a node's generation.
     pub const GENERATION_LABEL: &str = "mesoraft/generation";
+    /// A Node's annotation with the ports that no Service may have at its address, such as `22/TCP,31000-32000`.
+    pub const TAKEN_PORTS: &str = "mesoraft/taken-ports";
     /// The CPU that a node's own task needs, in thousandths.
     pub const NODE_MILLICORES: u64 = 100;
     /// Its memory.

@@ -97,6 +97,7 @@ impl Changes {
             image_repository: text(&self.image_repository, &old.image_repository),
             disabled_addons: self.disabled_addons.as_ref().unwrap_or(&old.disabled_addons) - &self.enabled_addons,
             network_policies: true,
+            load_balancers: old.load_balancers || self.enabled_addons.contains(Spec::LOAD_BALANCER),
             kubelet_config: text(&self.kubelet_config, &old.kubelet_config),
             flags,
             certificate_seconds: self.certificate_seconds.unwrap_or(old.certificate_seconds),

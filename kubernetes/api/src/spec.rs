@@ -38,6 +38,9 @@ pub struct Spec {
     /// Always true. Without it, a manager of release 0.7.0 would remove [`Spec::NETWORK_POLICY`].
     #[serde(skip_deserializing)]
     pub network_policies: bool,
+    /// False for a cluster that is older than [`Spec::LOAD_BALANCER`], until that is enabled: an upgrade opens no port.
+    #[serde(default)]
+    pub load_balancers: bool,
     /// A KubeletConfiguration that overrides the defaults.
     pub kubelet_config: Option<String>,
     /// Additional flags by program, such as `kube-apiserver` or `kube-proxy`.
@@ -49,10 +52,17 @@ pub struct Spec {
 impl Spec {
     /// The add-on that enforces NetworkPolicies in the default pod network.
     pub const NETWORK_POLICY: &str = "network-policy";
+    /// The add-on that gives LoadBalancer Services the addresses of nodes.
+    pub const LOAD_BALANCER: &str = "load-balancer";
 
     /// Whether this optional add-on is installed.
     pub fn has_addon(&self, name: &str) -> bool {
-        !self.disabled_addons.contains(name) && (name != Self::NETWORK_POLICY || self.pod_network)
+        let is_possible = match name {
+            Self::NETWORK_POLICY => self.pod_network,
+            Self::LOAD_BALANCER => self.load_balancers,
+            _ => true,
+        };
+        is_possible && !self.disabled_addons.contains(name)
     }
 }
 
@@ -82,6 +92,7 @@ impl Default for Spec {
             image_repository: None,
             disabled_addons: BTreeSet::new(),
             network_policies: true,
+            load_balancers: true,
             kubelet_config: None,
             flags: BTreeMap::new(),
             certificate_seconds: 180 * 24 * 3600,

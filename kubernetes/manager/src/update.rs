@@ -112,6 +112,10 @@ fn describe(record: &Record, new: &Spec) -> Vec<String> {
             "the existing NetworkPolicies take effect".to_owned(),
         ),
         (
+            new.has_addon(Spec::LOAD_BALANCER) && !old.has_addon(Spec::LOAD_BALANCER),
+            "the ports of LoadBalancer Services open on the nodes' addresses".to_owned(),
+        ),
+        (
             old.roles != new.roles && control_plane_role(new) != *role,
             format!("the control plane keeps the role {role}"),
         ),

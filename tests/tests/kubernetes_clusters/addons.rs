@@ -6,6 +6,7 @@ use cluster_tests::kube::fleet::{eventually, eventually_says};
 use cluster_tests::kube::managed::{Fleet, HOST, MASTER_PORTS, OLDER_VERSIONS};
 use serde_json::json;
 
+use crate::kubernetes_clusters::load_balancers;
 use crate::kubernetes_clusters::loaded::operate;
 
 const VOLUMES: &str = "/var/lib/mesoraft-volumes/prod";
@@ -57,19 +58,18 @@ fn enforce_policies(fleet: &Fleet, api: &Api) -> Result<()> {
     admit(json!([]))?;
     gets("Connection refused")?;
 
-    operate(fleet, "update prod --disable_addons=network-policy")?;
+    operate(fleet, "update prod --disable_addons=network-policy,load-balancer")?;
     gets("web-0")?;
     kubectl(api, "create ingress site --rule=example.com/=first:80")?;
-    kubectl(api, "create service loadbalancer public --tcp=80")?;
     for object in [
         "NetworkPolicy default/guard; run",
         "Ingress default/site",
-        "LoadBalancer Service default/public",
+        "LoadBalancer Service default/web; run",
     ] {
         eventually_says(object, || fleet.mesoraft("kubernetes status prod"))?;
     }
-    kubectl(api, "delete ingress/site service/public")?;
-    operate(fleet, "update prod --enable_addons=network-policy")?;
+    kubectl(api, "delete ingress/site")?;
+    operate(fleet, "update prod --enable_addons=network-policy,load-balancer")?;
     gets("Connection refused")?;
     eventually_says(r#""warnings":[]"#, || Ok(fleet.status("prod")?.to_string()))
 }
@@ -100,6 +100,7 @@ fn a_cluster_comes_with_a_network_policies_dns_metrics_and_storage() -> Result<(
         assert_eq!(page, machine.run(&format!("cat {VOLUMES}/*/index.html"))?);
     }
 
+    load_balancers::publish(&fleet, &api)?;
     enforce_policies(&fleet, &api)?;
 
     kubectl(
@@ -112,6 +113,7 @@ fn a_cluster_comes_with_a_network_policies_dns_metrics_and_storage() -> Result<(
         })?;
         eventually_says("Mi", || kubectl(&api, &format!("top node {}", machine.name)))?;
     }
+    load_balancers::withdraw(&fleet, &api)?;
     fleet.passed()
 }
 

@@ -8,6 +8,7 @@ mod disasters;
 mod failover;
 mod failures;
 mod installed;
+mod load_balancers;
 mod loaded;
 mod local;
 mod machines;

@@ -38,7 +38,8 @@ pub(super) struct ChangeFlags {
     #[arg(long = "image_repository", value_name = "REPOSITORY")]
     image_repository: Option<String>,
 
-    /// Comma-separated add-ons to remove: coredns, metrics-server, local-path, network-policy; replaces the earlier list
+    /// Comma-separated add-ons to remove: coredns, metrics-server, local-path, network-policy,
+    /// load-balancer; replaces the earlier list
     #[arg(long = "disable_addons", value_name = "NAMES", value_delimiter = ',')]
     disabled_addons: Option<Vec<String>>,
     /// Comma-separated add-ons to install, such as network-policy

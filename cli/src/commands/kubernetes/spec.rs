@@ -64,7 +64,8 @@ pub(super) struct SpecFlags {
     #[arg(long = "image_repository", value_name = "REPOSITORY")]
     image_repository: Option<String>,
 
-    /// Comma-separated add-ons that you replace or do not need: coredns, metrics-server, local-path, network-policy
+    /// Comma-separated add-ons that you replace or do not need: coredns, metrics-server, local-path, network-policy,
+    /// load-balancer
     #[arg(long = "disable_addons", value_name = "NAMES", value_delimiter = ',')]
     disabled_addons: Vec<String>,
 

@@ -1,5 +1,6 @@
 //! The objects that every cluster starts with: the nodes' settings and permissions, and the add-ons.
 
+mod load_balancers;
 mod lost_volumes;
 mod member_labels;
 mod objects;
@@ -13,6 +14,7 @@ use kube::Client;
 use kubernetes_api::{NodeRelease, NodesConfig, Spec};
 use serde_json::{Value, json};
 
+pub(crate) use self::load_balancers::balance;
 pub(crate) use self::member_labels::label_members;
 pub(crate) use self::objects::Object;
 pub(crate) use self::observe::{Nodes, observe};
@@ -21,11 +23,13 @@ use crate::programs::Release;
 use crate::record::Record;
 
 /// The add-ons of `--disable_addons`, and their manifests.
-pub(crate) const OPTIONAL: [(&str, &str); 4] = [
+pub(crate) const OPTIONAL: [(&str, &str); 5] = [
     (COREDNS, include_str!("coredns.yaml")),
     ("metrics-server", include_str!("metrics-server.yaml")),
     ("local-path", include_str!("local-path.yaml")),
     (Spec::NETWORK_POLICY, include_str!("network-policy.yaml")),
+    // The manager itself is its controller.
+    (Spec::LOAD_BALANCER, ""),
 ];
 /// With these bindings, kube-controller-manager would sign the kubelets' certificates before the manager does.
 const APPROVALS: [&str; 2] = ["mesoraft-nodes-join", "mesoraft-nodes-renew"];
@@ -92,6 +96,7 @@ pub(crate) fn concise(error: kube::Error) -> anyhow::Error {
 fn objects(spec: &Spec, verifies_kubelets: bool, are_wanted: bool) -> Result<Vec<Value>> {
     let mut manifests = vec![
         (true, include_str!("nodes.yaml")),
+        (true, include_str!("taken-ports.yaml")),
         (true, include_str!("../../../../docs/kubernetes/nodes-rbac.yaml")),
     ];
     manifests.extend(spec.pod_network.then_some((true, include_str!("flannel.yaml"))));
@@ -160,7 +165,7 @@ mod tests {
         spec.pod_network = false;
         assert!(!rendered(&spec).contains("flannel") && !rendered(&spec).contains("kube-router"));
         spec.pod_network = true;
-        for (name, _) in OPTIONAL {
+        for (name, _) in OPTIONAL.into_iter().filter(|(_, manifest)| !manifest.is_empty()) {
             assert!(rendered(&spec).contains(name));
             spec.disabled_addons.insert(name.to_owned());
             assert!(!rendered(&spec).contains(name));

@@ -11,6 +11,7 @@ use kube::{Client, ResourceExt};
 use kubernetes_api::{NodeCounts, NodesConfig, ProgramExit, Spec, Version, Wait};
 
 use super::concise;
+use super::load_balancers::Entrance;
 use crate::cluster::node_certificates::CERTIFIED;
 use crate::plan::observed::Agent;
 use crate::state::{Operation, State};
@@ -20,6 +21,7 @@ pub(super) const ADD_ON: &str = "mesoraft/add-on";
 /// The framework's annotation and condition on a Node.
 const AGENT: &str = "mesoraft/agent";
 const MESOS_READY: &str = "MesosReady";
+const EXCLUDED: &str = "node.kubernetes.io/exclude-from-external-load-balancers";
 /// After this time, no operation waits for a node that has never worked.
 const JOIN_SECONDS: i64 = 300;
 /// The status is stored in the masters' log.
@@ -50,6 +52,8 @@ pub(crate) struct Nodes {
     pub(crate) names: BTreeMap<String, String>,
     /// The Nodes whose role is outdated, and whether each has a member.
     pub(crate) mislabeled: Vec<(String, bool)>,
+    /// Those that have reported their ports, for load balancers.
+    pub(crate) entrances: Vec<Entrance>,
     /// Without the nodes that no operation waits for.
     pub(crate) awaited: NodeCounts,
     pub(crate) waits: Vec<Wait>,
@@ -120,6 +124,10 @@ pub(crate) async fn observe(
         .filter_map(|node| Some((node.annotations().get(AGENT)?, node)))
         .collect();
     let absent = absent(&nodes, spec, agents);
+    let entrances = nodes
+        .iter()
+        .filter_map(|(id, node)| entrance(node, agents.get(*id), spec));
+    let entrances = entrances.collect();
     let agents = BTreeMap::from_iter(agents.iter().filter(|(_, it)| it.should_be_node()));
     let mut counts = NodeCounts {
         wanted: agents.len(),
@@ -195,10 +203,35 @@ pub(crate) async fn observe(
             .map(|(id, node)| ((*id).clone(), node.name_any()))
             .collect(),
         mislabeled: super::member_labels::outdated(&nodes, state),
+        entrances,
         counts,
         awaited,
         waits,
         broken,
+    })
+}
+
+/// A node can write any address into its status, so only its agent's is newly published.
+fn entrance(node: &Node, agent: Option<&Agent>, spec: &Spec) -> Option<Entrance> {
+    let reported = || {
+        Some(
+            node.status
+                .as_ref()?
+                .addresses
+                .as_ref()?
+                .iter()
+                .find(|it| it.type_ == "InternalIP")?
+                .address
+                .clone(),
+        )
+    };
+    let address = agent.map(|it| it.ip.to_string()).or_else(reported)?;
+    let taken = node.annotations().get(NodesConfig::TAKEN_PORTS)?;
+    (!node.labels().contains_key(EXCLUDED)).then(|| Entrance {
+        name: node.name_any(),
+        address,
+        taken: taken.clone(),
+        is_ready: agent.is_some() && node_problem(node, spec).is_none(),
     })
 }
 
@@ -208,7 +241,7 @@ fn generation_of(node: &Node) -> u64 {
 }
 
 /// Served from the API server's cache.
-fn cached() -> ListParams {
+pub(super) fn cached() -> ListParams {
     ListParams::default().match_any()
 }
 

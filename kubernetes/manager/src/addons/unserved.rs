@@ -79,6 +79,15 @@ pub(crate) async fn unserved(client: &Client, spec: &Spec) -> Result<Vec<String>
     };
     let ingresses = find::<Ingress>(client, "", |it| !has_address(it) && !has_class(it)).await?;
     let services = find::<Service>(client, "spec.type=LoadBalancer", |it| !has_address(it)).await?;
+    let balancer = match spec.has_addon(Spec::LOAD_BALANCER) {
+        true => {
+            "`kubectl describe service` names a conflict of its ports, or the class that needs a controller".to_owned()
+        }
+        false => format!(
+            "run `mesoraft kubernetes update {} --enable_addons=load-balancer`",
+            spec.name
+        ),
+    };
     let warning = |(problem, names, remedy): (&str, Vec<String>, &str)| {
         let (first, others) = names.split_first()?;
         let more = (!others.is_empty()).then(|| format!(" and {} more", others.len()));
@@ -97,7 +106,7 @@ pub(crate) async fn unserved(client: &Client, spec: &Spec) -> Result<Vec<String>
         (
             "has given an address to the LoadBalancer Service",
             services,
-            "install a controller such as MetalLB, or use its NodePort",
+            balancer.as_str(),
         ),
     ];
     let lost = super::lost_volumes::lost_volumes(client).await?;

@@ -11,7 +11,7 @@ use base64::prelude::{BASE64_STANDARD, Engine};
 use futures_util::{StreamExt, stream};
 use k8s_openapi::jiff::Timestamp;
 use kube::Client;
-use kubernetes_api::Wait;
+use kubernetes_api::{Spec, Wait};
 use serde_json::{Value, json};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout};
@@ -72,6 +72,8 @@ pub(super) struct Findings {
     pub(super) unserved: Vec<String>,
     unserved_at: Option<Instant>,
     has_addons: bool,
+    /// The add-on for load balancers is disabled, and no Service has its addresses.
+    is_withdrawn: bool,
     /// That of the record whose token and lockout are in force.
     applied_generation: Option<u64>,
 }
@@ -279,6 +281,15 @@ impl Refresh {
             .context("cannot sign the nodes' certificates")??;
         self.findings.displaced = signed.displaced;
         self.findings.nodes.waits.extend(signed.waits);
+        if !self.findings.is_withdrawn {
+            let (is_enabled, all) = (spec.has_addon(Spec::LOAD_BALANCER), &self.findings.nodes.entrances);
+            let balance = addons::balance(&client, if is_enabled { all } else { &[] });
+            let outcome = timeout(APPLY_TIMEOUT, balance)
+                .await
+                .context("cannot serve the load balancers");
+            self.findings.is_withdrawn = !is_enabled && matches!(outcome, Ok(Ok(true)));
+            applied = applied.and(outcome.flatten().map(drop));
+        }
         applied?;
         if let Some(rotation) = state
             .rotation

@@ -1,4 +1,4 @@
-//! The agent's ports that Services use on this node.
+//! The ports that Services use on this node: those of the agent, and any at the node's address.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -30,6 +30,9 @@ pub(super) struct Claim {
     pub(super) uid: String,
     /// kube-proxy listens on such a port itself, and redirects nothing.
     pub(super) is_health_check: bool,
+    /// The agent does not offer it.
+    #[serde(default)]
+    pub(super) is_outside: bool,
 }
 
 pub(super) type Claims = BTreeSet<Claim>;
@@ -99,12 +102,13 @@ fn claims_of(service: &Service, ranges: &Ranges, node_ip: &str) -> Claims {
             number: number?.try_into().ok()?,
             protocol,
         };
-        ranges.contains(port).then(|| Claim {
+        Some(Claim {
             port,
             namespace: service.namespace().unwrap_or_default(),
             name: service.name_any(),
             uid: service.uid().unwrap_or_default(),
             is_health_check,
+            is_outside: !ranges.contains(port),
         })
     };
     let ingress = service
@@ -115,14 +119,15 @@ fn claims_of(service: &Service, ranges: &Ranges, node_ip: &str) -> Claims {
     let has_node_ip = balancers
         .chain(spec.external_ips.iter().flatten())
         .any(|ip| ip == node_ip);
-    let mut claims = Claims::from_iter(claim(spec.health_check_node_port, Protocol::Tcp, true));
+    let is_offered = |claim: &Claim| !claim.is_outside;
+    let mut claims = Claims::from_iter(claim(spec.health_check_node_port, Protocol::Tcp, true).filter(is_offered));
     for port in spec.ports.iter().flatten() {
         let protocol = match port.protocol.as_deref() {
             None | Some("TCP") => Protocol::Tcp,
             Some("UDP") => Protocol::Udp,
             Some(_) => continue,
         };
-        claims.extend(claim(port.node_port, protocol, false));
+        claims.extend(claim(port.node_port, protocol, false).filter(is_offered));
         claims.extend(claim(has_node_ip.then_some(port.port), protocol, false));
     }
     claims
@@ -147,7 +152,7 @@ mod tests {
             let claims = claims_of(&service, &Ranges::new(&[(31000, 32000)]), ip);
             claims.iter().map(|claim| claim.port.to_string()).collect()
         };
-        assert_eq!(on("10.0.0.1"), ["31000/tcp", "31001/tcp", "32000/udp"]);
+        assert_eq!(on("10.0.0.1"), ["53/udp", "31000/tcp", "31001/tcp", "32000/udp"]);
         assert_eq!(on("10.0.0.2"), on("10.0.0.1"));
         assert_eq!(on("10.0.0.3"), ["31000/tcp", "32000/udp"]);
     }

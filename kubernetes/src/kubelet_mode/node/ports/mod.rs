@@ -1,22 +1,24 @@
-//! Keeps Services from taking the traffic of Mesos tasks.
+//! Keeps Services from taking the traffic of Mesos tasks and of the host's other programs.
 //!
 //! The API server allocates NodePorts without regard to the agents' ports, and the default ranges overlap. Within the
-//! agent's ranges, a process that listens on a port therefore takes precedence over kube-proxy.
+//! agent's ranges, a process that listens on a port therefore takes precedence over kube-proxy. So it does on any
+//! port of a Service that has the node's address, as an external IP or from a load balancer.
 //!
 //! | file | job |
 //! | --- | --- |
 //! | `listeners.rs` | the ports on which processes listen |
 //! | `claims.rs` | the ports that Services use |
 //! | `rules.rs` | the nftables table that runs before kube-proxy's rules |
-//! | `report.rs` | the Node condition, and events on Services |
+//! | `report.rs` | the Node's condition and taken ports, and events on Services |
 //!
-//! Must never depend on the API server to prevent a redirection, or affect a port outside the agent's ranges.
+//! Must never depend on the API server to prevent a redirection, or affect any other port.
 
 mod claims;
 mod listeners;
 mod report;
 mod rules;
 
+use std::collections::BTreeSet;
 use std::path::Path;
 use std::time::Duration;
 use std::{fmt, io};
@@ -109,7 +111,8 @@ impl PortGuard {
         self.workers = JoinSet::new();
         self.workers
             .spawn(report::publish(settings.name.clone(), status.subscribe()));
-        self.workers.spawn(protect(ranges.clone(), claims.subscribe(), status));
+        self.workers
+            .spawn(protect(ranges.clone(), settings.ip.clone(), claims.subscribe(), status));
         self.workers
             .spawn(claims::follow(ranges.clone(), settings.ip.clone(), claims));
         self.ranges = ranges;
@@ -118,8 +121,9 @@ impl PortGuard {
     /// kube-proxy's rules outlive the node. This leaves only the rules that keep them away from future tasks.
     pub(super) async fn end(&mut self) {
         self.workers.shutdown().await;
+        let offered = claims::load().into_iter().filter(|claim| !claim.is_outside);
         let rules = Rules {
-            untracked: claims::redirected(&claims::load()),
+            untracked: claims::redirected(&offered.collect()),
             ..Rules::default()
         };
         if let Err(error) = rules.write().await {
@@ -128,16 +132,18 @@ impl PortGuard {
     }
 }
 
-async fn protect(ranges: Ranges, mut claims: watch::Receiver<Claims>, status: watch::Sender<Status>) {
+async fn protect(ranges: Ranges, node_ip: String, mut claims: watch::Receiver<Claims>, status: watch::Sender<Status>) {
     let (mut listeners, mut written) = (Listeners::default(), None);
     loop {
         let claimed = claims.peek_and_update().clone();
-        let result = update_rules(&ranges, &claimed, &mut listeners, &mut written).await;
+        let result = update_rules(&ranges, &node_ip, &claimed, &mut listeners, &mut written).await;
         let listening = listeners.ports();
-        let (conflicts, overlaps) = claimed
+        let (conflicts, mut overlaps): (Claims, Claims) = claimed
             .into_iter()
             .partition(|claim| !claim.is_health_check && listening.contains(&claim.port));
+        overlaps.retain(|claim| !claim.is_outside);
         let new = Status {
+            taken: listeners.lasting.as_ref().map(|ports| report::taken(&ranges, ports)),
             conflicts,
             overlaps,
             rules: Some(result.map_err(|error| error.to_string())),
@@ -152,16 +158,29 @@ async fn protect(ranges: Ranges, mut claims: watch::Receiver<Claims>, status: wa
 
 async fn update_rules(
     ranges: &Ranges,
+    node_ip: &str,
     claims: &Claims,
     listeners: &mut Listeners,
     written: &mut Option<(Rules, Instant)>,
 ) -> io::Result<()> {
-    let (before, scanned) = (listeners.clone(), ranges.clone());
-    *listeners = spawn_blocking(move || before.rescan(&scanned)).await??;
+    let redirected = claims::redirected(claims);
+    let (before, scanned, ip, claimed) = (
+        listeners.clone(),
+        ranges.clone(),
+        node_ip.to_owned(),
+        redirected.clone(),
+    );
+    *listeners = spawn_blocking(move || before.rescan(&scanned, &ip, &claimed)).await??;
     let listening = listeners.ports();
+    let outside = redirected.iter().filter(|port| !ranges.contains(**port));
+    let guarded = ranges
+        .0
+        .iter()
+        .copied()
+        .chain(outside.map(|port| (port.number, port.number)));
     let rules = Rules {
-        agent: ranges.clone(),
-        untracked: &listening & &claims::redirected(claims),
+        agent: Ranges(Vec::from_iter(guarded.collect::<BTreeSet<_>>())),
+        untracked: &listening & &redirected,
         listening: &listening - &listeners.mapped,
         mapped: listeners.mapped.clone(),
     };

@@ -1,4 +1,4 @@
-//! Reports conflicts and overlaps, with the kubelet's permissions: in a Node condition, and in events on the Services.
+//! Reports conflicts and overlaps, with the kubelet's permissions: on the Node, and in events on the Services.
 
 use std::collections::BTreeSet;
 
@@ -7,6 +7,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use k8s_openapi::jiff::Timestamp;
 use kube::api::{Patch, PatchParams, PostParams};
 use kube::{Api, Client};
+use kubernetes_api::NodesConfig;
 use seams::PeekAndUpdate;
 use seams::Recurring;
 use serde_json::json;
@@ -14,7 +15,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
 use super::claims::{Claim, Claims};
-use super::{Error, RETRY, connect};
+use super::{Error, Port, RETRY, Ranges, connect};
 use crate::cluster::{MANAGER, limited};
 
 const CONDITION: &str = "MesosPortConflict";
@@ -22,10 +23,29 @@ const REMEDY: &str = "Give the Service a port outside the agents' ranges, and se
                       --service-node-port-range so that it does not overlap them";
 /// The condition names this many ports.
 const LISTED_MAX: usize = 5;
+/// etcd, masters, agents and API servers. These stay taken while their programs restart, because nothing could withdraw
+/// a Service that has captured them.
+const RESERVED: [&str; 6] = ["2379/TCP", "2380/TCP", "5050/TCP", "5051/TCP", "5150/TCP", "6443/TCP"];
+/// With more listeners, all ports count as taken, so that the annotation stays small.
+const LISTENERS_MAX: usize = 2000;
+
+/// The value of [`NodesConfig::TAKEN_PORTS`].
+pub(super) fn taken(ranges: &Ranges, listening: &BTreeSet<Port>) -> String {
+    let outside = listening.iter().filter(|port| !ranges.contains(**port));
+    let mut items = BTreeSet::from_iter(outside.map(|port| port.to_string().to_uppercase()));
+    if items.len() > LISTENERS_MAX {
+        return "1-65535".to_owned();
+    }
+    items.extend(RESERVED.map(str::to_owned));
+    items.extend(ranges.0.iter().map(|(first, last)| format!("{first}-{last}")));
+    Vec::from_iter(items).join(",")
+}
 
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct Status {
-    /// A task listens on these ports.
+    /// See [`taken`]; `None` before the first scan.
+    pub(super) taken: Option<String>,
+    /// A process listens on these ports.
     pub(super) conflicts: Claims,
     /// Mesos may give these to a task.
     pub(super) overlaps: Claims,
@@ -47,7 +67,7 @@ impl Status {
                 "True",
                 "PortInUse",
                 format!(
-                    "Mesos tasks on this node get the traffic for {}. {REMEDY}",
+                    "processes on this node get the traffic for {}. {REMEDY}",
                     list(&self.conflicts)
                 ),
             )
@@ -104,6 +124,7 @@ struct Reporter {
     node: String,
     /// The message of the stored condition.
     message: String,
+    taken: Option<String>,
     /// The claims that have their event, and whether it is about a conflict.
     announced: BTreeSet<(Claim, bool)>,
 }
@@ -121,6 +142,11 @@ impl Reporter {
             limited(Api::<Node>::all(client.clone()).patch_status(&self.node, &PatchParams::default(), &patch)).await?;
             tracing::info!(reason, "{message}");
             self.message = message;
+        }
+        if current.taken != self.taken {
+            let patch = Patch::Merge(json!({"metadata": {"annotations": {NodesConfig::TAKEN_PORTS: current.taken}}}));
+            limited(Api::<Node>::all(client.clone()).patch(&self.node, &PatchParams::default(), &patch)).await?;
+            self.taken.clone_from(&current.taken);
         }
         let conflicts = current.conflicts.iter().map(|claim| (claim.clone(), true));
         let due: BTreeSet<_> = conflicts
@@ -142,8 +168,12 @@ impl Reporter {
             uid,
             ..
         } = claim;
+        let (user, remedy) = match claim.is_outside {
+            true => ("program", "Give the Service another port"),
+            false => ("Mesos task", REMEDY),
+        };
         let (reason, metadata, message) = if is_conflict {
-            let message = format!("a Mesos task on the node {} uses port {port}", self.node);
+            let message = format!("a {user} on the node {} uses port {port}", self.node);
             (CONDITION, json!({"generateName": format!("{name}-")}), message)
         } else {
             // All nodes choose the same name, so only one event is stored.
@@ -158,7 +188,7 @@ impl Reporter {
         let event: Event = serde_json::from_value(json!({
             "metadata": metadata,
             "involvedObject": {"apiVersion": "v1", "kind": "Service", "namespace": namespace, "name": name, "uid": uid},
-            "type": "Warning", "reason": reason, "message": format!("{message}. {REMEDY}"),
+            "type": "Warning", "reason": reason, "message": format!("{message}. {remedy}"),
             "source": {"component": MANAGER, "host": self.node},
             "count": 1, "firstTimestamp": now, "lastTimestamp": now,
         }))?;

@@ -54,6 +54,7 @@ chain raw_output {
 
 #[derive(Debug, Default, PartialEq)]
 pub(super) struct Rules {
+    /// The ports on which a listener takes precedence.
     pub(super) agent: Ranges,
     pub(super) listening: BTreeSet<Port>,
     /// Ports whose translation to a container has to keep working.

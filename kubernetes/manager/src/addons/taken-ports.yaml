@@ -1,0 +1,45 @@
+# kube-proxy applies a Service's addresses at once and on every node, so a controller could only react after the capture.
+# The policy is evaluated for each Node. It leaves a Service the ports and addresses that it has.
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicy
+metadata: {name: mesoraft-taken-ports}
+spec:
+  paramKind: {apiVersion: v1, kind: Node}
+  matchConstraints:
+    resourceRules: [{apiGroups: [""], apiVersions: [v1], operations: [CREATE, UPDATE], resources: [services]}]
+  variables:
+  - name: own
+    expression: params.?status.?addresses.orValue([]).map(it, it.address)
+  - name: taken
+    expression: params.metadata.?annotations[?'mesoraft/taken-ports'].orValue('').split(',')
+  - name: isPublished
+    expression: >-
+      object.spec.type == 'LoadBalancer' &&
+      object.?status.?loadBalancer.?ingress.orValue([]).exists(it, has(it.ip) && it.ip in variables.own)
+  - name: isExternal
+    expression: object.spec.?externalIPs.orValue([]).exists(it, it in variables.own)
+  - name: wasExternal
+    expression: oldObject != null && oldObject.spec.?externalIPs.orValue([]).exists(it, it in variables.own)
+  - name: kept
+    expression: >-
+      oldObject != null && (variables.wasExternal || !variables.isExternal) ? oldObject.spec.?ports.orValue([]) : []
+  - name: captured
+    expression: >-
+      object.spec.?ports.orValue([]).filter(port,
+        !variables.kept.exists(it, it.port == port.port && it.protocol == port.protocol) &&
+        variables.taken.exists(it, it.contains('-')
+          ? int(it.split('-')[0]) <= port.port && port.port <= int(it.split('-')[1])
+          : it == string(port.port) + '/' + port.protocol))
+  validations:
+  - expression: "!(variables.isPublished || variables.isExternal) || size(variables.captured) == 0"
+    messageExpression: >-
+      'port ' + string(variables.captured[0].port) + ' is taken on the node ' + params.metadata.name +
+      ', by a program or by the offers of Mesos; choose another port'
+---
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicyBinding
+metadata: {name: mesoraft-taken-ports}
+spec:
+  policyName: mesoraft-taken-ports
+  validationActions: [Deny]
+  paramRef: {selector: {}, parameterNotFoundAction: Allow}
