@@ -1,10 +1,10 @@
 //! The nodes and add-ons of a cluster whose machines start with nothing but containerd.
 
-use anyhow::{Result, ensure};
+use anyhow::{Context, Result, ensure};
 use cluster_tests::kube::Api;
-use cluster_tests::kube::fleet::{eventually, eventually_says};
+use cluster_tests::kube::fleet::{eventually, eventually_says, items};
 use cluster_tests::kube::managed::{Fleet, HOST, MASTER_PORTS, OLDER_VERSIONS};
-use serde_json::json;
+use serde_json::{Value, json};
 
 use crate::kubernetes_clusters::load_balancers;
 use crate::kubernetes_clusters::loaded::operate;
@@ -74,6 +74,30 @@ fn enforce_policies(fleet: &Fleet, api: &Api) -> Result<()> {
     eventually_says(r#""warnings":[]"#, || Ok(fleet.status("prod")?.to_string()))
 }
 
+/// The rival has more tasks than fit, so it also takes whatever becomes free.
+fn replace_addons_beside_a_rival(fleet: &Fleet, api: &Api) -> Result<()> {
+    let rival = fleet.spawn(
+        "rival",
+        "run --instances=200 --resources=cpus:0.05;mem:16 --command=sleep${IFS}1111",
+    )?;
+    eventually("the agents are full", || {
+        let agents: Value = serde_json::from_str(&fleet.mesoraft("api /slaves")?)?;
+        for agent in items(&agents["slaves"]) {
+            let cpus = |kind: &str| agent[kind]["cpus"].as_f64().context("no CPUs");
+            ensure!(cpus("resources")? - cpus("used_resources")? < 0.05, "{agent}");
+        }
+        Ok(())
+    })?;
+    // The new pod has to be ready before the old one ends.
+    kubectl(api, "-n kube-system rollout restart deployment/metrics-server")?;
+    kubectl(
+        api,
+        "-n kube-system rollout status deployment/metrics-server --timeout=3m",
+    )?;
+    drop(rival);
+    Ok(())
+}
+
 #[test]
 #[ignore = "needs root, containerd and Kubernetes"]
 fn a_cluster_comes_with_a_network_policies_dns_metrics_and_storage() -> Result<()> {
@@ -113,6 +137,7 @@ fn a_cluster_comes_with_a_network_policies_dns_metrics_and_storage() -> Result<(
         })?;
         eventually_says("Mi", || kubectl(&api, &format!("top node {}", machine.name)))?;
     }
+    replace_addons_beside_a_rival(&fleet, &api)?;
     load_balancers::withdraw(&fleet, &api)?;
     fleet.passed()
 }

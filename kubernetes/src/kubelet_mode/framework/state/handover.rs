@@ -9,6 +9,7 @@ use proto::v1::TaskInfo;
 use tokio::time::Instant;
 
 use super::offers::Place;
+use super::spare;
 use super::vacancies::{Heir, Vacancy};
 use super::{Action, RETRY, State};
 use crate::agents::Agent;
@@ -25,6 +26,8 @@ const START_TIMEOUT: Duration = Duration::from_secs(300);
 
 pub(super) struct Handover {
     vacancies: Vec<Vacancy>,
+    /// The old node's room for system pods.
+    spare: Size,
     since: Instant,
     /// When the old executor was last known to run.
     ran_at: Instant,
@@ -54,7 +57,7 @@ impl State {
             .filter_map(|pod| Some(self.vacancy_of(pod, id, Heir::Successor(pod.workload.clone()?, pod.priority))));
         let of_evicted = self.vacancies.get(id).into_iter().flatten();
         let of_evicted = of_evicted
-            .filter(|(key, _)| self.live_tasks(key, id).next().is_some())
+            .filter(|(key, it)| !matches!(it.heir, Heir::System) && self.live_tasks(key, id).next().is_some())
             .map(|(_, it)| it.clone());
         let vacancies = of_daemons
             .chain(of_evicted)
@@ -66,8 +69,10 @@ impl State {
             executor: node.id.clone(),
             order: Order::Stop,
         });
+        let spare = self.spare_tasks(id).fold(Size::default(), Size::plus);
         self.handovers.entry(id.clone()).or_insert(Handover {
             vacancies,
+            spare,
             since: self.now,
             ran_at: self.now,
         });
@@ -98,27 +103,21 @@ impl State {
             return false;
         };
         let mut pool = room.pool.clone();
-        let mut wishes = handover.vacancies.iter().map(|it| &it.holds).chain([node]);
-        self.now < handover.ran_at + RETRY && wishes.any(|wish| pool.take(&wish.amounts).is_none())
+        let of_pods = handover.vacancies.iter().map(|it| it.holds.amounts);
+        let mut demands = of_pods.chain([node.amounts, handover.spare.demand()]);
+        self.now < handover.ran_at + RETRY && demands.any(|demand| pool.take(&demand).is_none())
     }
 
-    /// Keeps such a vacancy of a former process: a rollback restarts the framework while the new node fails.
+    /// Keeps such a vacancy of a former process, because a rollback restarts the framework while the new node fails. Also
+    /// keeps its [room for system pods](spare).
     pub(super) fn inherit_vacancy(&mut self, key: &str, agent: &str, size: Size) {
-        if key.starts_with(KEY_PREFIX) && !self.tasks.contains_key(key) {
-            let vacancy = Vacancy {
-                holds: Wish {
-                    amounts: size.demand(),
-                    ..Wish::default()
-                },
-                role: self.default_role().to_owned(),
-                heir: Heir::Anyone,
-                since: self.now,
-                kept_until: Some(self.now + START_TIMEOUT),
-            };
-            self.vacancies
-                .entry(agent.to_owned())
-                .or_default()
-                .insert(key.to_owned(), vacancy);
+        if self.tasks.contains_key(key) {
+            return;
+        }
+        if key.starts_with(KEY_PREFIX) {
+            self.keep_vacancy(key, agent, size, Heir::Anyone).kept_until = Some(self.now + START_TIMEOUT);
+        } else if key.starts_with(spare::KEY_PREFIX) {
+            self.keep_vacancy(key, agent, size, Heir::System);
         }
     }
 

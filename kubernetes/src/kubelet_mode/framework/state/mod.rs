@@ -14,6 +14,7 @@
 //! | `nodes.rs` | joining and leaving, and what a Node says |
 //! | `rollout.rs` | which node of a managed cluster is replaced next |
 //! | `handover.rs` | how its pods' resources pass to the new node |
+//! | `spare.rs` | the room that is kept for system pods |
 
 mod handover;
 mod launches;
@@ -24,6 +25,7 @@ mod placement;
 mod pods;
 mod preemption;
 mod rollout;
+mod spare;
 #[cfg(test)]
 mod tests;
 mod vacancies;
@@ -180,6 +182,8 @@ pub(super) struct State {
     oversized: BTreeMap<String, Instant>,
     /// Agents whose nodes need the task of [`Node::burst_key`].
     capped: BTreeSet<String>,
+    /// Agents whose nodes lack part of their room for system pods.
+    short_of_spare: BTreeSet<String>,
     vacancies: vacancies::Vacancies,
     exchanges: BTreeMap<offers::Place, vacancies::Exchange>,
     /// By agent.
@@ -224,6 +228,7 @@ impl State {
             uncovered: BTreeMap::new(),
             oversized: BTreeMap::new(),
             capped: BTreeSet::new(),
+            short_of_spare: BTreeSet::new(),
             vacancies: BTreeMap::new(),
             exchanges: BTreeMap::new(),
             handovers: BTreeMap::new(),
@@ -252,6 +257,7 @@ impl State {
                 let occupancy = self.audit_pods();
                 self.audit_vacancies();
                 self.audit_handovers();
+                self.audit_spares();
                 self.audit_tasks();
                 self.audit_nodes(&occupancy);
                 self.nudge();
@@ -262,6 +268,7 @@ impl State {
         if self.is_reconciled {
             self.launch_nodes();
             self.launch_pods();
+            self.launch_spares();
             self.want();
         }
         self.answer_binds();

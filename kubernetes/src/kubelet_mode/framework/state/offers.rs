@@ -108,7 +108,8 @@ impl Offers {
 }
 
 impl State {
-    pub(super) fn accept(&mut self, place: &Place, tasks: Vec<TaskInfo>) {
+    pub(super) fn accept(&mut self, place: &Place, mut tasks: Vec<TaskInfo>) {
+        tasks.extend(self.spare_task(place));
         if let Some(room) = self.offers.rooms.get_mut(place) {
             room.since = self.now;
             let offers = room.offers.drain(..).map(|offer| offer.id).collect();
@@ -129,6 +130,7 @@ impl State {
             false if self.exchanges.contains_key(place) || planned.contains(place) || self.is_handing_over(place) => {
                 true
             }
+            false if self.now < room.since + 2 * RETRY && self.offered_spare(place).is_some() => true,
             // Bounded by the time that stranded pods wait.
             false if claimed.contains(place) && self.report(&place.0).is_none() => true,
             false
@@ -180,7 +182,8 @@ impl State {
             .filter_map(|uid| self.pods.get(uid));
         let waiting = self.placements.waiting.values().map(|waiting| &waiting.pod);
         let mut needed: BTreeSet<&str> = placed.chain(waiting).map(|pod| self.role_of(pod)).collect();
-        needed.extend((!self.vacant.is_empty() || !self.capped.is_empty()).then(|| self.default_role()));
+        let nodes = [&self.vacant, &self.capped, &self.short_of_spare];
+        needed.extend(nodes.iter().any(|it| !it.is_empty()).then(|| self.default_role()));
         let roles: BTreeSet<String> = self
             .roles
             .iter()

@@ -258,12 +258,10 @@ impl State {
         all.retain(|_, tasks| !tasks.is_empty());
         self.tasks = all;
         for ((agent, stays), ids) in released {
-            let order = if stays && self.can_shrink(&agent) {
-                Order::Shrink
-            } else {
-                Order::Release
-            };
-            self.tell(&agent, order(ids));
+            match stays && self.can_shrink(&agent) {
+                true => self.tell(&agent, Order::Shrink(ids)),
+                false => self.release(&agent, ids),
+            }
         }
     }
 

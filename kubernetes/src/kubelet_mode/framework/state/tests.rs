@@ -60,6 +60,7 @@ struct World {
     /// What another framework uses, and whether it takes all that is not offered to this one.
     rival: Size,
     is_rival_greedy: bool,
+    is_managed: bool,
     /// By uid.
     removed: BTreeMap<String, Removal>,
 }
@@ -118,6 +119,7 @@ impl World {
             under_way: Vec::new(),
             rival: Size::default(),
             is_rival_greedy: false,
+            is_managed: false,
             removed: BTreeMap::new(),
         };
         world.take(&Step::FrameworkDies);
@@ -214,6 +216,7 @@ impl World {
     /// What the dead process has sent may still arrive.
     fn restart(&mut self) {
         self.state = state(self.counter, self.now);
+        self.state.config.is_managed = self.is_managed;
         let agent_info = AgentInfo {
             id: Some(AGENT.into()),
             hostname: NODE.to_owned(),

@@ -11,6 +11,7 @@ use tokio::time::Instant;
 
 use super::launches::Claim;
 use super::offers::Place;
+use super::spare::SYSTEM_PRIORITY;
 use super::{Action, RETRY, State};
 use crate::kubelet_mode::framework::pod::Facts;
 use crate::kubelet_mode::node::protocol::Order;
@@ -45,6 +46,8 @@ pub(super) enum Heir {
     /// The pod with this uid.
     Preemptor(String),
     Anyone,
+    /// A system pod, whenever it comes.
+    System,
 }
 
 pub(super) struct Exchange {
@@ -106,6 +109,7 @@ impl State {
                     }
                     Heir::Preemptor(preemptor) => *preemptor == pod.id.uid,
                     Heir::Anyone => self.may_take(pod, &vacancy.role, agent),
+                    Heir::System => pod.priority >= SYSTEM_PRIORITY && self.may_take(pod, &vacancy.role, agent),
                 };
                 is_heir
                     && self.live_pod(uid).is_none()
@@ -215,11 +219,11 @@ impl State {
                 .keys()
                 .filter_map(|uid| self.live_pod(uid))
                 .any(|victim| victim.is_deleted && !victim.is_purged);
-            here.retain(|_, vacancy| {
+            here.retain(|key, vacancy| {
                 let has_successor = match &vacancy.heir {
                     Heir::Successor(workload, _) => pending.contains(workload),
                     Heir::Anyone => !pending.is_empty(),
-                    Heir::Preemptor(_) => false,
+                    Heir::Preemptor(_) | Heir::System => false,
                 };
                 let timeout = match &vacancy.heir {
                     _ if has_successor => {
@@ -229,6 +233,7 @@ impl State {
                         BINDING_TIMEOUT
                     }
                     Heir::Successor(..) | Heir::Anyone => CREATION_TIMEOUT,
+                    Heir::System => return self.live_tasks(key, agent).next().is_some(),
                     Heir::Preemptor(uid)
                         if self.pods.get(uid).is_some_and(Facts::is_pending) && self.is_usable(agent) =>
                     {
@@ -256,7 +261,7 @@ impl State {
         heirs
             .filter_map(|heir| match heir {
                 Heir::Preemptor(uid) => Some(uid),
-                Heir::Successor(..) | Heir::Anyone => None,
+                Heir::Successor(..) | Heir::Anyone | Heir::System => None,
             })
             .collect()
     }

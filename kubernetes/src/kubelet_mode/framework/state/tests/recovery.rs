@@ -198,6 +198,7 @@ impl Site {
         if restarts {
             self.counter += 1;
             (self.state, self.inputs) = (state(self.counter, self.state.now), Vec::new());
+            self.state.config.is_managed = true;
             minor = if self.bug == Some(Bug::StartsWithFirstVersion) {
                 1
             } else {
@@ -420,14 +421,14 @@ impl Site {
         self.pods.len() == self.replicas && self.pods.values().all(runs)
     }
 
-    /// Also: no task is left without a pod.
+    /// Also: no task is left without a pod, except the room for system pods.
     fn is_settled(&self) -> bool {
         let is_current = |(name, machine): (&String, &Machine)| {
             let pods = self.pods.values().filter(|pod| pod.node.as_ref() == Some(name));
             let has_node = machine.has_joined()
                 && (machine.minor, self.state.generation_at(name)) == (self.wanted.0, Some(self.wanted.1));
             machine.is_off
-                || (machine.tasks.len() == pods.count()
+                || (machine.tasks.iter().filter(|id| !id.starts_with("pod.spare-")).count() == pods.count()
                     && (has_node || (machine.is_contested && machine.executor.is_none())))
         };
         self.runs_all_pods() && self.machines.iter().all(is_current)
@@ -463,6 +464,11 @@ fn run(changes: &[(Change, u64)], bug: Option<Bug>) -> Result<(), TestCaseError>
         site.change(Change::NewGeneration);
     }
     prop_assert!(site.reaches(400, Site::is_settled), "evicted pods do not return");
+    let spare = site.machines["a"]
+        .tasks
+        .iter()
+        .filter(|id| id.starts_with("pod.spare-"));
+    prop_assert_eq!(size_of_tasks(spare), spare::SPARE, "the room for system pods is lost");
     Ok(())
 }
 

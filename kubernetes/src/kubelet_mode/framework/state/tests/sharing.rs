@@ -189,3 +189,34 @@ fn a_killed_task_removes_only_its_pod() {
     world.pass(10);
     assert_eq!(world.removed, [("a".to_owned(), Removal::Delete)].into());
 }
+
+#[test]
+fn system_pods_start_and_are_replaced_beside_a_framework_that_takes_everything() {
+    use crate::kubelet_mode::framework::state::spare::{SPARE, SYSTEM_PRIORITY};
+    let spare = |world: &World| size_of_tasks(world.tasks.iter().filter(|id| id.starts_with("pod.spare-")));
+    let mut world = World::new();
+    world.is_managed = true;
+    world.take(&Step::FrameworkDies);
+    world.pass(5);
+    assert_eq!(spare(&world), SPARE);
+    world.is_rival_greedy = true;
+    for step in [Step::MasterDies, Step::FrameworkDies] {
+        world.take(&step);
+        world.pass(60);
+    }
+
+    world.store(pod("ordinary", 50, SYSTEM_PRIORITY - 1));
+    for uid in ["dns", "metrics"] {
+        world.store(pod(uid, 100, SYSTEM_PRIORITY));
+    }
+    world.schedule();
+    assert_eq!(
+        ["ordinary", "dns", "metrics"].map(|uid| world.megabytes(uid)),
+        [0, 100, 100]
+    );
+    for uid in ["ordinary", "dns", "metrics"] {
+        world.delete(uid);
+    }
+    world.pass(60);
+    assert_eq!(spare(&world), SPARE);
+}
