@@ -167,8 +167,8 @@ fn a_cluster_is_upgraded_and_rolled_back() -> Result<()> {
         let page = section("upgrading.md", "Rolling upgrade")?;
         let (restart, status) = (page.inline("systemctl")?, page.inline("mesoraft status")?);
         let former_status = section("upgrading.md", "Roll back")?.inline("mesoraft status")?;
-        let install = |site: &Site, release| {
-            let status = if release == &previous { &former_status } else { &status };
+        let install = |site: &Site, release: &std::path::Path| {
+            let status = if release == previous { &former_status } else { &status };
             for host in leader_last(site)? {
                 site.machine(host)?.install(release)?;
                 site.run_on(host, &restart)?;
