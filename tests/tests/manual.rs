@@ -16,7 +16,8 @@ const COMPATIBILITY: &str = "docs/reference/compatibility.md";
 /// Commands whose flags are not those of `mesoraft`.
 const OTHER_PROGRAMS: [&str; 3] = ["cargo xtask bench ", "marathon ", "mesos-agent "];
 /// A variable of cassandra-mesos.
-const OTHER_SETTING: &str = "MESOS_AUTHENTICATE";
+/// The second is one of the Java bindings of libmesos.
+const OTHER_SETTINGS: [&str; 2] = ["MESOS_AUTHENTICATE", "MESOS_NATIVE_JAVA_LIBRARY"];
 /// The heading of a list of commands in a help.
 const COMMANDS: &str = "\nCommands:\n";
 
@@ -212,7 +213,7 @@ fn every_setting_of_the_operators_pages_exists() -> Result<()> {
     let everything = known.into_values().collect::<Vec<_>>().join("\n");
     for (path, page) in pages()?.iter().filter(|(path, _)| path.starts_with("docs/operating")) {
         let words = page.split(|c: char| !c.is_ascii_alphanumeric() && c != '_');
-        let ours = words.filter(|word| *word != OTHER_SETTING);
+        let ours = words.filter(|word| !OTHER_SETTINGS.contains(word));
         for flag in ours.filter_map(|word| word.strip_prefix("MESOS_")) {
             ensure!(
                 flag.is_empty() || has(&everything, &format!("--{}", flag.to_lowercase())),
