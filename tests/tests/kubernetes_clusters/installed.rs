@@ -1,7 +1,7 @@
 //! Machines that join, are revoked, return, leave and lose power, on servers from `init` and `join`.
 
 use std::collections::BTreeSet;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Instant;
 
 use anyhow::{Result, ensure};
@@ -182,26 +182,28 @@ fn check_serving_certificate(servers: &Servers, api: &Api, node: usize) -> Resul
 
 /// Returns the names of the Secrets that were acknowledged.
 pub(super) fn cut_power_during_writes(servers: &mut Servers, api: &Api, numbers: &[usize]) -> Result<Vec<String>> {
-    let (port, count) = (api.port(), AtomicUsize::new(0));
+    let (port, count, is_off) = (api.port(), AtomicUsize::new(0), AtomicBool::new(false));
+    // The writers outlast failures, because a revocation may still restart the only API server.
     let write = |writer: usize| {
-        let names = (0..10_000).map(|it| format!("written-{writer}-{it}"));
-        Vec::from_iter(names.take_while(|name| {
+        let names = (0_u64..).map(|it| format!("written-{writer}-{it}"));
+        let acknowledged = names.take_while(|_| !is_off.load(Ordering::Relaxed)).filter(|name| {
             let secret = json!({"metadata": {"name": name}});
             let response = http::post_json(port, "/api/v1/namespaces/default/secrets", &secret, &[]);
-            count.fetch_add(1, Ordering::Relaxed);
-            response.is_ok_and(|it| it.status == 201)
-        }))
+            let is_stored = response.is_ok_and(|it| it.status == 201);
+            count.fetch_add(is_stored.into(), Ordering::Relaxed);
+            is_stored
+        });
+        Vec::from_iter(acknowledged)
     };
     std::thread::scope(|scope| {
         let writers = [0, 1, 2, 3].map(|it| scope.spawn(move || write(it)));
-        eventually("writes are acknowledged", || {
+        let cut = eventually("writes are acknowledged", || {
             ensure!(count.load(Ordering::Relaxed) > 200);
             Ok(())
-        })?;
-        numbers.iter().try_for_each(|it| servers.power_off(*it))?;
-        Ok(Vec::from_iter(
-            writers.into_iter().flat_map(|it| it.join().expect("no panic")),
-        ))
+        })
+        .and_then(|()| numbers.iter().try_for_each(|it| servers.power_off(*it)));
+        is_off.store(true, Ordering::Relaxed);
+        cut.map(|()| Vec::from_iter(writers.into_iter().flat_map(|it| it.join().expect("no panic"))))
     })
 }
 
