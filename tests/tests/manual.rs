@@ -15,8 +15,7 @@ use cluster_tests::http;
 const COMPATIBILITY: &str = "docs/reference/compatibility.md";
 /// Commands whose flags are not those of `mesoraft`.
 const OTHER_PROGRAMS: [&str; 3] = ["cargo xtask bench ", "marathon ", "mesos-agent "];
-/// A variable of cassandra-mesos.
-/// The second is one of the Java bindings of libmesos.
+/// Variables of cassandra-mesos, and of the Java bindings of libmesos.
 const OTHER_SETTINGS: [&str; 2] = ["MESOS_AUTHENTICATE", "MESOS_NATIVE_JAVA_LIBRARY"];
 /// The heading of a list of commands in a help.
 const COMMANDS: &str = "\nCommands:\n";
