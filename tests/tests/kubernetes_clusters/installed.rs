@@ -125,7 +125,13 @@ fn wait_for_successor(servers: &Servers, api: &Api, former: &str) -> Result<()> 
         servers.run(3, "test -e /var/lib/mesoraft-node/pki/kubelet-server-current.pem")
     })?;
     for words in ["get secret kept", "get services"] {
-        let error = servers.run(1, &with_certificate(former, words)?).err();
+        // The revocation restarts the only API server. A single success fails the test.
+        let error = eventually("the API server responds", || {
+            match servers.run(1, &with_certificate(former, words)?) {
+                Err(error) if !error.to_string().contains(REVOKED) => Err(error),
+                outcome => Ok(outcome.err()),
+            }
+        })?;
         ensure!(
             error.as_ref().is_some_and(|it| it.to_string().contains(REVOKED)),
             "{words}: {error:?}"
