@@ -138,6 +138,8 @@ fn wait_for_successor(servers: &Servers, api: &Api, former: &str) -> Result<()> 
         );
     }
     status_says(servers, "2/2 ready")?;
+    // A starting kubelet rejects a pod that names its node, until it has published its capacity. Such a pod stays.
+    api.kubectl(&["delete", "pods", "--field-selector=status.phase=Failed"])?;
     api.kubectl(&["rollout", "restart", "deployment/pinned"])?;
     eventually("the pod runs", || api.wait_for_ready("pinned", 1))?;
     eventually("the node has access", || {
