@@ -39,3 +39,8 @@ ln -f "mirror/dl.k8s.io/release/v$version/bin/linux/$arch/kubectl" kubectl
 etcd=etcd-v3.6.8-linux-$arch cni=cni-plugins-linux-$arch-v1.9.1.tgz
 archive etcd-io/etcd/releases/download/v3.6.8 "$etcd.tar.gz" SHA256SUMS --transform "s,^,$etcd/," etcd etcdutl
 archive containernetworking/plugins/releases/download/v1.9.1 "$cni" "$cni.sha256" -C /usr/lib/cni .
+
+# The version is that of kubernetes/manager/src/programs/definitions.rs.
+gateway=mirror/raw.githubusercontent.com/kubernetes-sigs/gateway-api/v1.5.1/config/crd/standard
+go mod download sigs.k8s.io/gateway-api@v1.5.1
+install -D -m 644 -t "$gateway" "$(go env GOMODCACHE)"/sigs.k8s.io/gateway-api@v1.5.1/config/crd/standard/*

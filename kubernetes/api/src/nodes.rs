@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
+use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
@@ -32,6 +33,8 @@ impl NodesConfig {
     pub const GENERATION_LABEL: &str = "mesoraft/generation";
     /// A Node's annotation with the ports that no Service may have at its address, such as `22/TCP,31000-32000`.
     pub const TAKEN_PORTS: &str = "mesoraft/taken-ports";
+    /// How long an address that is withdrawn from a LoadBalancer Service keeps working.
+    pub const WITHDRAWAL_GRACE: Duration = Duration::from_secs(30);
     /// The CPU that a node's own task needs, in thousandths.
     pub const NODE_MILLICORES: u64 = 100;
     /// Its memory.

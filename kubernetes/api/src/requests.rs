@@ -98,6 +98,7 @@ impl Changes {
             disabled_addons: self.disabled_addons.as_ref().unwrap_or(&old.disabled_addons) - &self.enabled_addons,
             network_policies: true,
             load_balancers: old.load_balancers || self.enabled_addons.contains(Spec::LOAD_BALANCER),
+            ingress: old.ingress || self.enabled_addons.contains(Spec::INGRESS),
             kubelet_config: text(&self.kubelet_config, &old.kubelet_config),
             flags,
             certificate_seconds: self.certificate_seconds.unwrap_or(old.certificate_seconds),

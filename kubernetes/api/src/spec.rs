@@ -41,6 +41,9 @@ pub struct Spec {
     /// False for a cluster that is older than [`Spec::LOAD_BALANCER`], until that is enabled: an upgrade opens no port.
     #[serde(default)]
     pub load_balancers: bool,
+    /// The same for [`Spec::INGRESS`].
+    #[serde(default)]
+    pub ingress: bool,
     /// A KubeletConfiguration that overrides the defaults.
     pub kubelet_config: Option<String>,
     /// Additional flags by program, such as `kube-apiserver` or `kube-proxy`.
@@ -54,12 +57,15 @@ impl Spec {
     pub const NETWORK_POLICY: &str = "network-policy";
     /// The add-on that gives LoadBalancer Services the addresses of nodes.
     pub const LOAD_BALANCER: &str = "load-balancer";
+    /// The add-on that serves Ingresses and the Gateway API.
+    pub const INGRESS: &str = "ingress";
 
     /// Whether this optional add-on is installed.
     pub fn has_addon(&self, name: &str) -> bool {
         let is_possible = match name {
             Self::NETWORK_POLICY => self.pod_network,
             Self::LOAD_BALANCER => self.load_balancers,
+            Self::INGRESS => self.ingress,
             _ => true,
         };
         is_possible && !self.disabled_addons.contains(name)
@@ -93,6 +99,7 @@ impl Default for Spec {
             disabled_addons: BTreeSet::new(),
             network_policies: true,
             load_balancers: true,
+            ingress: true,
             kubelet_config: None,
             flags: BTreeMap::new(),
             certificate_seconds: 180 * 24 * 3600,

@@ -36,7 +36,7 @@ pub use component::run_component;
 pub use config::Config;
 pub use error::Error;
 pub use http::{Client, serve};
-pub use programs::{Mirrored, Progress, fill_mirror};
+pub use programs::{Mirrored, Progress, fill_mirror, mirror_definitions};
 pub use scheduled_backups::BackupSchedule;
 pub use service::Service;
 

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use client::{Encoding, Operator};
+use kubernetes_api::Spec;
 use seams::Recurring;
 use seams::{Peek, PeekAndUpdate, stalls};
 use tokio::net::TcpListener;
@@ -19,7 +20,7 @@ use tracing::Instrument;
 
 use crate::forwarders::Forwarders;
 use crate::leadership::Leadership;
-use crate::programs::Programs;
+use crate::programs::{DEFINITIONS, Programs};
 use crate::record::Record;
 use crate::scheduled_backups::BackupStates;
 use crate::store::Store;
@@ -203,6 +204,13 @@ impl Service {
                 .iter()
                 .flat_map(|release| release.files.values().cloned())
                 .collect();
+            let has_ingress = current.iter().any(|record| record.spec.has_addon(Spec::INGRESS));
+            used.extend(
+                DEFINITIONS
+                    .iter()
+                    .filter(|_| has_ingress)
+                    .map(|it| it.sha256.to_owned()),
+            );
             used.extend(current.into_iter().filter_map(|record| Some(record.snapshot?.sha256)));
             if checked
                 .as_ref()
@@ -214,6 +222,9 @@ impl Service {
                 if let Err(error) = programs.ensure(release).await {
                     tracing::warn!("cannot download Kubernetes {}: {error:#}", release.version);
                 }
+            }
+            if has_ingress && let Err(error) = programs.ensure_definitions().await {
+                tracing::warn!("cannot download the Gateway API: {error:#}");
             }
             if let Err(error) = programs.retain(&used) {
                 tracing::warn!("cannot remove unused programs: {error:#}");

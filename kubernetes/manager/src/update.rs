@@ -116,6 +116,11 @@ fn describe(record: &Record, new: &Spec) -> Vec<String> {
             "the ports of LoadBalancer Services open on the nodes' addresses".to_owned(),
         ),
         (
+            new.has_addon(Spec::INGRESS) && !old.has_addon(Spec::INGRESS),
+            "Traefik serves the Ingresses of the class traefik and those without a class, on ports 80 and 443"
+                .to_owned(),
+        ),
+        (
             old.roles != new.roles && control_plane_role(new) != *role,
             format!("the control plane keeps the role {role}"),
         ),

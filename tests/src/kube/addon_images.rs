@@ -15,6 +15,7 @@ pub fn push(port: u16) -> Result<()> {
         ("coredns", "coredns/coredns:v1.14.2"),
         ("metrics-server", "metrics-server/metrics-server:v0.8.1"),
         ("local-path-provisioner", "rancher/local-path-provisioner:v0.0.37"),
+        ("traefik", "library/traefik:v3.7.1"),
     ] {
         Layer::of_programs(&[(name, &program()?.with_file_name(name))])?.push(port, image, &[name], &[])?;
     }

@@ -24,7 +24,7 @@ pub(crate) fn check_and_delete(server: &Server) -> Result<()> {
     server.eventually(
         "mesoraft kubernetes list | grep 'prod  *ready .* 3/3 ready'
          kubectl auth whoami | grep -w admin
-         curl -fm 10 http://$(kubectl get service web -o jsonpath='{.spec.clusterIP}')",
+         curl -fm 10 http://10.0.0.2",
     )?;
     server.run(
         r#"test "$(kubectl get pods -o jsonpath='{..containerStatuses..restartCount}')" = '0 0 0'

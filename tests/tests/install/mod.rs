@@ -236,6 +236,7 @@ fn follow_manual(servers: &[Server], skips: fn(&str) -> bool) -> Result<String> 
                     .iter()
                     .try_for_each(|server| server.run(&commands.replace("TOKEN", token)).map(drop))?;
             }
+            "on another host" => said += &servers[2].run(&commands.replace("ADDRESS", "10.0.0.2"))?,
             LEAVING | WITHOUT_DPKG => {}
             _ => bail!("no test runs the commands '{place}'"),
         }
@@ -268,7 +269,9 @@ fn soak_the_manual_leads_from_three_empty_servers_to_a_helm_chart() -> Result<()
 fn the_manual_leads_from_three_empty_servers_to_a_secured_cluster() -> Result<()> {
     let servers = boot(3, Cgroups::Delegated)?;
     let first = &servers[0];
-    let said = follow_manual(&servers, |commands| commands.contains("kubernetes create"))?;
+    let said = follow_manual(&servers, |commands| {
+ commands.contains("kubernetes create") || commands.contains("http://ADDRESS")
+})?;
     ensure!(said.lines().any(|line| line == "hello"), "{said}");
     first.eventually(
         "ruok() { echo ruok | timeout 20 openssl s_client -quiet -connect 10.0.0.1:2281 $@ 2>&1; }

@@ -6,8 +6,8 @@ use cluster_tests::kube::fleet::{eventually, eventually_says, items};
 use cluster_tests::kube::managed::{Fleet, HOST, MASTER_PORTS, OLDER_VERSIONS};
 use serde_json::{Value, json};
 
-use crate::kubernetes_clusters::load_balancers;
 use crate::kubernetes_clusters::loaded::operate;
+use crate::kubernetes_clusters::{ingress, load_balancers};
 
 const VOLUMES: &str = "/var/lib/mesoraft-volumes/prod";
 
@@ -58,7 +58,10 @@ fn enforce_policies(fleet: &Fleet, api: &Api) -> Result<()> {
     admit(json!([]))?;
     gets("Connection refused")?;
 
-    operate(fleet, "update prod --disable_addons=network-policy,load-balancer")?;
+    operate(
+        fleet,
+        "update prod --disable_addons=network-policy,load-balancer,ingress",
+    )?;
     gets("web-0")?;
     kubectl(api, "create ingress site --rule=example.com/=first:80")?;
     for object in [
@@ -69,7 +72,12 @@ fn enforce_policies(fleet: &Fleet, api: &Api) -> Result<()> {
         eventually_says(object, || fleet.mesoraft("kubernetes status prod"))?;
     }
     kubectl(api, "delete ingress/site")?;
-    operate(fleet, "update prod --enable_addons=network-policy,load-balancer")?;
+    // The routes stay for the next controller.
+    kubectl(api, "-n shop get httproute site")?;
+    operate(
+        fleet,
+        "update prod --enable_addons=network-policy,load-balancer,ingress",
+    )?;
     gets("Connection refused")?;
     eventually_says(r#""warnings":[]"#, || Ok(fleet.status("prod")?.to_string()))
 }
@@ -101,7 +109,7 @@ fn replace_addons_beside_a_rival(fleet: &Fleet, api: &Api) -> Result<()> {
 #[test]
 #[ignore = "needs root, containerd and Kubernetes"]
 fn a_cluster_comes_with_a_network_policies_dns_metrics_and_storage() -> Result<()> {
-    let fleet = Fleet::start(1, 2)?;
+    let mut fleet = Fleet::start(1, 2)?;
     // As between subnets, the machines reach each other only through a router that has no routes to pods.
     std::fs::write("/proc/sys/net/ipv4/ip_forward", "1")?;
     for (machine, other) in fleet.machines.iter().zip(fleet.machines.iter().rev()) {
@@ -109,6 +117,7 @@ fn a_cluster_comes_with_a_network_policies_dns_metrics_and_storage() -> Result<(
         machine.run(&format!("ip route add {} via {HOST}", other.ip))?;
     }
     let api = create(&fleet, "--pod_cidr=172.20.0.0/16 --service_cidr=172.21.0.0/20")?;
+    ingress::deploy(&fleet, &api)?;
     deploy(&api)?;
     ensure!(kubectl(&api, "exec web-0 -- hostname -i")?.starts_with("172.20."));
     // The response finds its way back only if the request was masqueraded.
@@ -126,6 +135,7 @@ fn a_cluster_comes_with_a_network_policies_dns_metrics_and_storage() -> Result<(
 
     load_balancers::publish(&fleet, &api)?;
     enforce_policies(&fleet, &api)?;
+    ingress::serves(&fleet, &api)?;
 
     kubectl(
         &api,
@@ -138,7 +148,7 @@ fn a_cluster_comes_with_a_network_policies_dns_metrics_and_storage() -> Result<(
         eventually_says("Mi", || kubectl(&api, &format!("top node {}", machine.name)))?;
     }
     replace_addons_beside_a_rival(&fleet, &api)?;
-    load_balancers::withdraw(&fleet, &api)?;
+    ingress::serves_through_changes(&mut fleet, &api)?;
     fleet.passed()
 }
 
@@ -153,6 +163,7 @@ fn soak_a_restore_rejoins_newer_nodes_and_reapplies_managed_add_ons() -> Result<
     )?;
     kubectl(&api, "-n kube-system scale deployment coredns --replicas=1")?;
     kubectl(&api, "delete storageclass local-path")?;
+    ingress::deploy(&fleet, &api)?;
     fleet.mesoraft("kubernetes backup prod early.backup")?;
     let late = &mut fleet.machines[1];
     late.power_off()?;
@@ -174,5 +185,8 @@ fn soak_a_restore_rejoins_newer_nodes_and_reapplies_managed_add_ons() -> Result<
     );
     assert_eq!(kubelets()[0], known);
     assert_ne!(kubelets()[1], unknown);
+    ingress::serves(&fleet, &api)?;
+    operate(&fleet, "rotate prod --yes")?;
+    ingress::serves(&fleet, &fleet.connect("prod")?)?;
     fleet.passed()
 }

@@ -49,7 +49,10 @@ fn replace_an_addon(fleet: &Fleet, api: &Api) -> Result<()> {
     api.kubectl(&["create", "serviceaccount", "coredns", "-n", "kube-system"])?;
     let objects = || api.kubectl(&["get", "deployments,apiservices,serviceaccounts", "-A", "-o", "name"]);
     ensure!(objects()?.contains("metrics.k8s.io"));
-    operate(fleet, "update prod --disable_addons=coredns,metrics-server,local-path")?;
+    operate(
+        fleet,
+        "update prod --disable_addons=coredns,metrics-server,local-path,ingress",
+    )?;
     eventually("only the operator's object is left", || {
         let left = objects()?;
         ensure!(

@@ -21,8 +21,8 @@ fn has_addresses(api: &Api, service: &str, expected: &[&str]) -> Result<()> {
     })
 }
 
-fn gets(ip: &str, page: &str) -> Result<()> {
-    let words = ["-sSfm", "10", "--noproxy", "*", ip];
+fn gets(ip: &str, port: u16, page: &str) -> Result<()> {
+    let words = ["-sSfm", "10", "--noproxy", "*", &format!("{ip}:{port}")];
     eventually_says(page, || output(Command::new("curl").args(words)))
 }
 
@@ -43,10 +43,10 @@ pub(super) fn publish(fleet: &Fleet, api: &Api) -> Result<()> {
         81,
         json!({"type": "LoadBalancer", "loadBalancerClass": "example.com/other"}),
     )?;
-    apply("web", 80, balancer())?;
+    apply("web", 8000, balancer())?;
     has_addresses(api, "web", &[first, second])?;
-    gets(first, "web-")?;
-    gets(second, "web-")?;
+    gets(first, 8000, "web-")?;
+    gets(second, 8000, "web-")?;
     has_addresses(api, "other", &[])?;
 
     // The kubelet listens on the first port, and the agent offers the second.
@@ -64,9 +64,17 @@ pub(super) fn publish(fleet: &Fleet, api: &Api) -> Result<()> {
         has_event(api, &name, &format!("port {port}/TCP is taken"))?;
         has_addresses(api, &name, &[])?;
     }
-    apply("twin", 80, balancer())?;
-    has_event(api, "twin", "the Service default/web has port 80/TCP")?;
-    kubectl(api, "delete service other twin on-10250 on-31500")?;
+    let error = apply("direct", 5050, json!({"externalIPs": [Fleet::manager_ip(0)]})).err();
+    ensure!(format!("{error:?}").contains("is not a node"), "{error:?}");
+    let selector = json!({"statefulset.kubernetes.io/pod-name": "web-0"});
+    let local = json!({"type": "LoadBalancer", "externalTrafficPolicy": "Local", "selector": selector});
+    apply("local", 83, local)?;
+    let host = kubectl(api, "get pod web-0 -o jsonpath={.status.hostIP}")?;
+    has_addresses(api, "local", &[&host])?;
+    gets(&host, 83, "web-0")?;
+    apply("twin", 8000, balancer())?;
+    has_event(api, "twin", "the Service default/web has port 8000/TCP")?;
+    kubectl(api, "delete service other local twin on-10250 on-31500")?;
 
     // Programs that start later get their ports too. Nothing can withdraw an external IP.
     apply(
@@ -74,25 +82,16 @@ pub(super) fn publish(fleet: &Fleet, api: &Api) -> Result<()> {
         82,
         json!({"externalIPs": [first], "selector": {"app": "web"}}),
     )?;
-    gets(&format!("{first}:82"), "web-")?;
+    gets(first, 82, "web-")?;
     let serve = "mkdir -p /run/site; echo host >/run/site/index.html
-        for port in 80 82; do busybox httpd -p $port -h /run/site >/dev/null 2>&1; done";
+        for port in 8000 82; do busybox httpd -p $port -h /run/site >/dev/null 2>&1; done";
     fleet.machines[0].run(serve)?;
-    gets(&format!("{first}:82"), "host")?;
+    gets(first, 82, "host")?;
     has_event(api, "direct", "uses port 82/tcp")?;
     has_addresses(api, "web", &[second])?;
-    gets(first, "host")?;
+    gets(first, 8000, "host")?;
     fleet.machines[0].run("pkill -f '/run/[s]ite'")?;
     kubectl(api, "delete service direct")?;
     has_addresses(api, "web", &[first, second])?;
-    gets(first, "web-")
-}
-
-/// Drains the machine that has no member.
-pub(super) fn withdraw(fleet: &Fleet, api: &Api) -> Result<()> {
-    let member = usize::from(fleet.machines[0].processes("etcd").is_empty());
-    let (kept, drained) = (&fleet.machines[member], &fleet.machines[1 - member]);
-    has_addresses(api, "web", &[&fleet.machines[0].ip, &fleet.machines[1].ip])?;
-    fleet.mesoraft(&format!("agents drain {}", drained.name))?;
-    has_addresses(api, "web", &[&kept.ip])
+    gets(first, 8000, "web-")
 }

@@ -7,6 +7,7 @@ mod day_two;
 mod disasters;
 mod failover;
 mod failures;
+mod ingress;
 mod installed;
 mod load_balancers;
 mod loaded;

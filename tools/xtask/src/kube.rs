@@ -21,6 +21,7 @@ const TASKS: &str = "--nodes=tasks";
 /// The page for kubelets.
 const NODES_PAGE: &str = "docs/kubernetes/nodes-conformance.md";
 const HELM: &str = "kubernetes-helm=4.2.0";
+const TRAEFIK: &str = "traefik=3.7.1";
 
 /// The path of the control plane's program, which every function here returns. Tests find the other programs beside it.
 fn location() -> Result<PathBuf> {
@@ -40,7 +41,7 @@ pub(crate) fn build_mirror() -> Result<PathBuf> {
     Ok(kube)
 }
 
-/// Compiles the programs of the add-ons, and installs Helm.
+/// Compiles the programs of the add-ons, and installs Helm and Traefik.
 pub(crate) fn build_addons() -> Result<PathBuf> {
     let kube = location()?;
     for (name, package) in [
@@ -55,10 +56,14 @@ pub(crate) fn build_addons() -> Result<PathBuf> {
     ] {
         go(&kube.with_file_name(name), package)?;
     }
-    let (helm, prefix) = (kube.with_file_name("helm"), kube.with_file_name("conda-helm"));
-    if !helm.exists() {
-        shell::must(shell::conda_forge(HELM).arg(&prefix))?;
-        std::fs::hard_link(prefix.join("bin/helm"), helm)?;
+    for (name, package) in [("helm", HELM), ("traefik", TRAEFIK)] {
+        let (program, prefix) = (kube.with_file_name(name), kube.with_file_name(format!("conda-{name}")));
+        if !program.exists() {
+            shell::must(shell::conda_forge(package).arg(&prefix))?;
+            // Every machine of a test pulls Traefik's image, and a third of the program is debugging data.
+            let installed = prefix.join("bin").join(name);
+            shell::must(Command::new("strip").arg("-o").arg(program).arg(installed))?;
+        }
     }
     Ok(kube)
 }

@@ -39,7 +39,7 @@ pub(super) struct ChangeFlags {
     image_repository: Option<String>,
 
     /// Comma-separated add-ons to remove: coredns, metrics-server, local-path, network-policy,
-    /// load-balancer; replaces the earlier list
+    /// load-balancer, ingress; replaces the earlier list
     #[arg(long = "disable_addons", value_name = "NAMES", value_delimiter = ',')]
     disabled_addons: Option<Vec<String>>,
     /// Comma-separated add-ons to install, such as network-policy

@@ -5,7 +5,7 @@ use std::process::ExitCode;
 
 use anyhow::{Result, bail};
 use kubernetes_api::Version;
-use kubernetes_manager::fill_mirror;
+use kubernetes_manager::{fill_mirror, mirror_definitions};
 
 use crate::flags::Declaration;
 use crate::output::{complain, say};
@@ -41,8 +41,14 @@ pub(super) async fn run(
     // Caught so that the unfinished file is removed.
     let mut stop = StopSignals::catch()?;
     let progress = |step: String| complain(&step);
+    let fill = async {
+        let files = fill_mirror(&dir, mirror.as_deref(), version, architecture.as_deref(), &progress).await?;
+        mirror_definitions(&dir, mirror.as_deref(), &progress)
+            .await
+            .map(|()| files)
+    };
     let files = tokio::select! {
-        files = fill_mirror(&dir, mirror.as_deref(), version, architecture.as_deref(), &progress) => files?,
+        files = fill => files?,
         signal = stop.next() => bail!("stopped by {signal}; run the command again to resume"),
     };
     say(&format!(

@@ -65,7 +65,7 @@ pub(super) struct SpecFlags {
     image_repository: Option<String>,
 
     /// Comma-separated add-ons that you replace or do not need: coredns, metrics-server, local-path, network-policy,
-    /// load-balancer
+    /// load-balancer, ingress
     #[arg(long = "disable_addons", value_name = "NAMES", value_delimiter = ',')]
     disabled_addons: Vec<String>,
 

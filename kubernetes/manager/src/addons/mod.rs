@@ -1,5 +1,6 @@
 //! The objects that every cluster starts with: the nodes' settings and permissions, and the add-ons.
 
+pub(crate) mod gateway;
 mod load_balancers;
 mod lost_volumes;
 mod member_labels;
@@ -14,7 +15,7 @@ use kube::Client;
 use kubernetes_api::{NodeRelease, NodesConfig, Spec};
 use serde_json::{Value, json};
 
-pub(crate) use self::load_balancers::balance;
+pub(crate) use self::load_balancers::{balance, protect_hosts};
 pub(crate) use self::member_labels::label_members;
 pub(crate) use self::objects::Object;
 pub(crate) use self::observe::{Nodes, observe};
@@ -23,13 +24,14 @@ use crate::programs::Release;
 use crate::record::Record;
 
 /// The add-ons of `--disable_addons`, and their manifests.
-pub(crate) const OPTIONAL: [(&str, &str); 5] = [
+pub(crate) const OPTIONAL: [(&str, &str); 6] = [
     (COREDNS, include_str!("coredns.yaml")),
     ("metrics-server", include_str!("metrics-server.yaml")),
     ("local-path", include_str!("local-path.yaml")),
     (Spec::NETWORK_POLICY, include_str!("network-policy.yaml")),
     // The manager itself is its controller.
     (Spec::LOAD_BALANCER, ""),
+    (Spec::INGRESS, include_str!("ingress.yaml")),
 ];
 /// With these bindings, kube-controller-manager would sign the kubelets' certificates before the manager does.
 const APPROVALS: [&str; 2] = ["mesoraft-nodes-join", "mesoraft-nodes-renew"];
@@ -102,10 +104,10 @@ fn objects(spec: &Spec, verifies_kubelets: bool, are_wanted: bool) -> Result<Vec
     manifests.extend(spec.pod_network.then_some((true, include_str!("flannel.yaml"))));
     manifests.extend(OPTIONAL.map(|(name, manifest)| (spec.has_addon(name), manifest)));
     // A cluster of one member may have a single node, whose upgrade the budget would block.
-    manifests.push((
-        spec.members > 1 && spec.has_addon(COREDNS),
-        include_str!("coredns-budget.yaml"),
-    ));
+    let budgets = [COREDNS, Spec::INGRESS].map(|name| (name, include_str!("budget.yaml").replace("ADD_ON", name)));
+    for (name, budget) in &budgets {
+        manifests.push((spec.members > 1 && spec.has_addon(name), budget));
+    }
     let (pods, dns) = (spec.pod_cidr.to_string(), spec.service_cidr.host(10).to_string());
     let repository = spec.image_repository.as_deref().map(|it| it.trim_end_matches('/'));
     let services = spec.service_cidr.to_string();
@@ -128,6 +130,8 @@ fn objects(spec: &Spec, verifies_kubelets: bool, are_wanted: bool) -> Result<Vec
         let all = serde_saphyr::from_multiple::<Value>(manifest)?.into_iter();
         objects.extend(all.filter(|object| (is_wanted && !is_approval(object)) == are_wanted));
     }
+    // It is created after its definition.
+    objects.extend((!are_wanted && !spec.has_addon(Spec::INGRESS)).then(gateway::class));
     objects.iter_mut().for_each(|object| substitute(object, &variables));
     Ok(objects)
 }
@@ -160,15 +164,16 @@ mod tests {
         };
         (spec.pod_cidr, spec.service_cidr) = ("172.20.0.0/16".parse().unwrap(), "172.21.0.0/20".parse().unwrap());
         let text = rendered(&spec);
-        assert_eq!(text.matches("images.example:5000/mirror/").count(), 6);
+        assert_eq!(text.matches("images.example:5000/mirror/").count(), 7);
         assert!(text.contains("172.20.0.0/16") && text.contains(r#""clusterIP":"172.21.0.10""#));
         spec.pod_network = false;
         assert!(!rendered(&spec).contains("flannel") && !rendered(&spec).contains("kube-router"));
         spec.pod_network = true;
         for (name, _) in OPTIONAL.into_iter().filter(|(_, manifest)| !manifest.is_empty()) {
-            assert!(rendered(&spec).contains(name));
+            let has_it = |spec: &Spec| rendered(spec).contains(&format!(r#""mesoraft/add-on":"{name}"#));
+            assert!(has_it(&spec), "{name}");
             spec.disabled_addons.insert(name.to_owned());
-            assert!(!rendered(&spec).contains(name));
+            assert!(!has_it(&spec), "{name}");
         }
     }
 

@@ -227,7 +227,8 @@ fn entrance(node: &Node, agent: Option<&Agent>, spec: &Spec) -> Option<Entrance>
     };
     let address = agent.map(|it| it.ip.to_string()).or_else(reported)?;
     let taken = node.annotations().get(NodesConfig::TAKEN_PORTS)?;
-    (!node.labels().contains_key(EXCLUDED)).then(|| Entrance {
+    Some(Entrance {
+        is_excluded: node.labels().contains_key(EXCLUDED),
         name: node.name_any(),
         address,
         taken: taken.clone(),

@@ -43,3 +43,30 @@ spec:
   policyName: mesoraft-taken-ports
   validationActions: [Deny]
   paramRef: {selector: {}, parameterNotFoundAction: Allow}
+---
+# Nothing reports the ports of the hosts that are not nodes, and traffic for their addresses reaches no kube-proxy from
+# outside. Such an external IP could only capture the nodes' connections to that host.
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicy
+metadata: {name: mesoraft-other-hosts}
+spec:
+  paramKind: {apiVersion: v1, kind: ConfigMap}
+  matchConstraints:
+    resourceRules: [{apiGroups: [""], apiVersions: [v1], operations: [CREATE, UPDATE], resources: [services]}]
+  variables:
+  - name: captured
+    expression: >-
+      object.spec.?externalIPs.orValue([]).filter(it, it in params.?data.orValue({}) &&
+        !(oldObject != null && it in oldObject.spec.?externalIPs.orValue([]) && oldObject.spec.?ports == object.spec.?ports))
+  validations:
+  - expression: size(variables.captured) == 0
+    messageExpression: >-
+      'the external IP ' + variables.captured[0] + ' is that of a host of this Mesos cluster that is not a node'
+---
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicyBinding
+metadata: {name: mesoraft-other-hosts}
+spec:
+  policyName: mesoraft-other-hosts
+  validationActions: [Deny]
+  paramRef: {name: mesoraft-other-hosts, namespace: kube-system, parameterNotFoundAction: Allow}

@@ -88,6 +88,13 @@ pub(crate) async fn unserved(client: &Client, spec: &Spec) -> Result<Vec<String>
             spec.name
         ),
     };
+    let controller = match spec.has_addon(Spec::INGRESS) {
+        true => "set its ingressClassName to traefik, or install the controller of its class".to_owned(),
+        false => format!(
+            "run `mesoraft kubernetes update {} --enable_addons=ingress`, or install a controller",
+            spec.name
+        ),
+    };
     let warning = |(problem, names, remedy): (&str, Vec<String>, &str)| {
         let (first, others) = names.split_first()?;
         let more = (!others.is_empty()).then(|| format!(" and {} more", others.len()));
@@ -98,11 +105,7 @@ pub(crate) async fn unserved(client: &Client, spec: &Spec) -> Result<Vec<String>
     };
     let kinds = [
         ("enforces the NetworkPolicy", policies, remedy.as_str()),
-        (
-            "serves the Ingress",
-            ingresses,
-            "install a controller, and name its class in ingressClassName",
-        ),
+        ("serves the Ingress", ingresses, controller.as_str()),
         (
             "has given an address to the LoadBalancer Service",
             services,

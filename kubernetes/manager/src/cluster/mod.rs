@@ -79,7 +79,7 @@ pub(crate) async fn drive(shared: Arc<Shared>, leadership: Arc<Leadership>, firs
     let mut driver = Driver {
         subscription: Subscription::start(&shared.config.masters, &first, Arc::clone(&wake))?,
         etcd: Etcd::new(&first),
-        workloads: Workloads::new(&first, shared.config.base_url()),
+        workloads: Workloads::new(&first, shared.config.base_url(), shared.programs.clone()),
         identity: IdentityCheck::default(),
         started_at: Instant::now(),
         recovering: BTreeMap::new(),

@@ -22,6 +22,7 @@ use super::node_certificates::Signer;
 use crate::addons::{Nodes, Object};
 use crate::pki::ADMINS;
 use crate::plan::observed::{Agent, Observed};
+use crate::programs::Programs;
 use crate::record::Record;
 use crate::state::{Component, State};
 use crate::{API_PORT, addons};
@@ -72,6 +73,7 @@ pub(super) struct Findings {
     pub(super) unserved: Vec<String>,
     unserved_at: Option<Instant>,
     has_addons: bool,
+    has_gateway_api: bool,
     /// The add-on for load balancers is disabled, and no Service has its addresses.
     is_withdrawn: bool,
     /// That of the record whose token and lockout are in force.
@@ -81,6 +83,7 @@ pub(super) struct Findings {
 pub(super) struct Workloads {
     clients: Arc<Clients>,
     base_url: String,
+    programs: Programs,
     inputs: Value,
     findings: Findings,
     running: JoinSet<Findings>,
@@ -94,13 +97,14 @@ pub(super) struct Workloads {
 }
 
 impl Workloads {
-    pub(super) fn new(record: &Record, base_url: String) -> Workloads {
+    pub(super) fn new(record: &Record, base_url: String, programs: Programs) -> Workloads {
         Workloads {
             clients: Arc::new(Clients::new(
                 record.keyring().client_trust(|it| &it.kubernetes),
                 API_PORT,
             )),
             base_url,
+            programs,
             inputs: inputs(record),
             findings: Findings {
                 nodes: Nodes {
@@ -160,7 +164,7 @@ impl Workloads {
                 absent: std::mem::take(&mut self.absent),
                 names: std::mem::take(&mut self.names),
                 deleted: std::mem::take(&mut self.deleted),
-                ..Workloads::new(record, self.base_url.clone())
+                ..Workloads::new(record, self.base_url.clone(), self.programs.clone())
             };
         }
         if let Some(findings) = self.running.try_join_next() {
@@ -189,6 +193,7 @@ impl Workloads {
                 ip: member.ip,
                 record: record.clone(),
                 base_url: self.base_url.clone(),
+                programs: self.programs.clone(),
                 agents: observed.agents.clone(),
                 gone: &observed.gone | &observed.revoked,
                 findings: Findings {
@@ -218,6 +223,7 @@ struct Refresh {
     ip: Ipv4Addr,
     record: Record,
     base_url: String,
+    programs: Programs,
     agents: BTreeMap<String, Agent>,
     gone: BTreeSet<String>,
     findings: Findings,
@@ -290,7 +296,15 @@ impl Refresh {
             self.findings.is_withdrawn = !is_enabled && matches!(outcome, Ok(Ok(true)));
             applied = applied.and(outcome.flatten().map(drop));
         }
-        applied?;
+        let protected = timeout(APPLY_TIMEOUT, addons::protect_hosts(&client, &self.other_hosts())).await;
+        applied.and(protected.context("cannot protect the other hosts").flatten())?;
+        // An Ingress works without it, so no operation waits for a download.
+        let mut gateway = Ok(());
+        if spec.has_addon(Spec::INGRESS) && !self.findings.has_gateway_api {
+            gateway = timeout(APPLY_TIMEOUT, addons::gateway::install(&client, &self.programs)).await?;
+            self.findings.has_gateway_api = gateway.is_ok();
+            self.findings.unserved_at.take_if(|_| gateway.is_ok());
+        }
         if let Some(rotation) = state
             .rotation
             .filter(|it| it.is_rolled_out && !self.findings.are_objects_rotated)
@@ -305,12 +319,26 @@ impl Refresh {
         {
             self.findings.unserved_at = Some(Instant::now());
             self.findings.unserved = timeout(OBSERVE_TIMEOUT, addons::unserved(&client, spec)).await??;
+            let warning = gateway
+                .err()
+                .map(|it| format!("the Gateway API is not installed: {it:#}"));
+            self.findings.unserved.extend(warning);
         }
         timeout(
             APPLY_TIMEOUT,
             addons::label_members(&client, &self.findings.nodes.mislabeled),
         )
         .await?
+    }
+
+    /// The addresses of the managers, which run beside the masters, and of the agents that are not nodes.
+    fn other_hosts(&self) -> BTreeSet<String> {
+        let managers = self.record.api_names.iter().filter_map(|it| it.parse().ok());
+        let mut hosts = BTreeSet::<Ipv4Addr>::from_iter(managers.chain(self.agents.values().map(|it| it.ip)));
+        for agent in self.findings.nodes.names.keys().filter_map(|id| self.agents.get(id)) {
+            hosts.remove(&agent.ip);
+        }
+        hosts.iter().map(Ipv4Addr::to_string).collect()
     }
 
     /// Returns what the removal of the locked out nodes waits for.

@@ -25,7 +25,7 @@ pub(super) struct Artifact {
 }
 
 impl Artifact {
-    fn new(folder: String, name: String) -> Artifact {
+    pub(super) fn new(folder: String, name: String) -> Artifact {
         Artifact {
             checksums: format!("{name}.sha256"),
             folder,

@@ -6,11 +6,12 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
 use kubernetes_api::Version;
+use tempfile::NamedTempFile;
 
-use super::Progress;
 use super::cache::{persist, sha256};
 use super::layout::{Artifact, Layout, SERVERS};
 use super::source::Source;
+use super::{DEFINITIONS, Progress};
 
 /// The verified files of one version.
 #[derive(Debug)]
@@ -44,6 +45,27 @@ pub async fn fill_mirror(
     })
 }
 
+/// Adds the definitions of the Gateway API to a folder from [`fill_mirror`].
+pub async fn mirror_definitions(root: &Path, mirror: Option<&str>, progress: Progress<'_>) -> Result<()> {
+    let source = Source::new(mirror)?;
+    for definition in &DEFINITIONS {
+        let artifact = definition.artifact();
+        let path = root.join(&artifact.folder).join(&artifact.name);
+        if !path.is_file() || sha256(&path).await? != definition.sha256 {
+            let file = source.fetch(&artifact, definition.sha256, root, progress).await?;
+            install(file, &path, 0o644).await?;
+        }
+    }
+    Ok(())
+}
+
+async fn install(file: NamedTempFile, path: &Path, mode: u32) -> Result<()> {
+    let folder = path.with_file_name("");
+    fs::create_dir_all(&folder).with_context(|| format!("cannot create {}", folder.display()))?;
+    file.as_file().set_permissions(Permissions::from_mode(mode))?;
+    persist(file, path).await
+}
+
 async fn add(root: &Path, source: &Source, artifact: &Artifact, mode: u32, progress: Progress<'_>) -> Result<PathBuf> {
     let folder = root.join(&artifact.folder);
     let (path, checksums_path) = (folder.join(&artifact.name), folder.join(&artifact.checksums));
@@ -55,10 +77,7 @@ async fn add(root: &Path, source: &Source, artifact: &Artifact, mode: u32, progr
     }
     let (hash, checksums) = source.checksum(artifact, root).await?;
     let file = source.fetch(artifact, &hash, root, progress).await?;
-    fs::create_dir_all(&folder).with_context(|| format!("cannot create {}", folder.display()))?;
-    for (file, path, mode) in [(file, &path, mode), (checksums, &checksums_path, 0o644)] {
-        file.as_file().set_permissions(Permissions::from_mode(mode))?;
-        persist(file, path).await?;
-    }
+    install(file, &path, mode).await?;
+    install(checksums, &checksums_path, 0o644).await?;
     Ok(path)
 }

@@ -1,6 +1,7 @@
 //! The stock programs: downloaded and verified by each manager, cached by their hashes, and served to the agents.
 
 mod cache;
+mod definitions;
 mod layout;
 mod mirror;
 mod server;
@@ -24,8 +25,9 @@ use tokio::net::TcpListener;
 use tokio::task::spawn_blocking;
 
 use self::cache::{Cache, sha256};
+pub(crate) use self::definitions::DEFINITIONS;
 use self::layout::{Artifact, Layout, SERVERS};
-pub use self::mirror::{Mirrored, fill_mirror};
+pub use self::mirror::{Mirrored, fill_mirror, mirror_definitions};
 use self::source::{FILE_BYTES_MAX, Source};
 
 /// Receives a line of text for each step of a long operation.
@@ -93,6 +95,27 @@ impl Programs {
             );
         }
         Ok(())
+    }
+
+    /// The same for the [`DEFINITIONS`].
+    pub(crate) async fn ensure_definitions(&self) -> Result<()> {
+        let Programs { cache, source } = self;
+        for definition in &DEFINITIONS {
+            let (artifact, hash) = (definition.artifact(), definition.sha256);
+            if !cache.contains(hash).await? {
+                let file = source.fetch(&artifact, hash, &cache.scratch, &drop).await?;
+                cache.insert(hash, file).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// A text file, if it is cached.
+    pub(crate) async fn read(&self, hash: &str) -> Result<Option<String>> {
+        match self.cache.contains(hash).await? {
+            true => Ok(Some(tokio::fs::read_to_string(self.cache.path(hash)?).await?)),
+            false => Ok(None),
+        }
     }
 
     async fn fetch_all(&self, layout: &Layout<'_>, progress: Progress<'_>) -> Result<BTreeMap<String, String>> {

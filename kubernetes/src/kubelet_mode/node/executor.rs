@@ -473,6 +473,7 @@ impl Node {
             ports: settings.agent_ports.clone(),
             managed: settings.managed.clone(),
             has_joined: self.services.has_joined(),
+            is_published: self.ports.is_published(),
             exit: self.services.exit(),
             problems: problems.chain(errors.map(|error| error.to_string())).collect(),
             network_problem: self

@@ -119,6 +119,9 @@ pub(crate) struct Report {
     /// [`NodeSettings::managed`].
     #[serde(default)]
     pub(crate) managed: Option<NodesConfig>,
+    /// A Service has the node's address.
+    #[serde(default)]
+    pub(crate) is_published: bool,
 }
 
 pub(crate) fn encode(value: &impl Serialize) -> Bytes {

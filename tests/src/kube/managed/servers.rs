@@ -116,9 +116,11 @@ impl Servers {
 
     /// Creates a cluster from a master's server, without the add-ons and with the flags that a shared kernel and disk need.
     pub fn create(&self, master: usize, name: &str, flags: &str) -> Result<Api> {
+        // The previous release does not know this one.
+        let ingress = if self.package == binary()? { ",ingress" } else { "" };
         let script = format!(
             "timeout 420 mesoraft kubernetes create {name} --version={} --pod_network=none \
-             --disable_addons=coredns,metrics-server,local-path --kubelet_config=kubelet.yaml \
+             --disable_addons=coredns,metrics-server,local-path{ingress} --kubelet_config=kubelet.yaml \
              --flag=kube-proxy=--conntrack-max-per-core=0 {flags}",
             OLDER_VERSIONS[1]
         );

@@ -40,6 +40,8 @@ pub(super) fn spec(flags: &Args) -> Result<Spec> {
         name: NAME.to_owned(),
         roles: machines::ROLES.map(str::to_owned).to_vec(),
         members: flags.members.unwrap_or(1),
+        // The host reaches Services directly.
+        ingress: false,
         ..Spec::default()
     };
     ensure!([1, 3, 5].contains(&spec.members), "--members: expected 1, 3 or 5");

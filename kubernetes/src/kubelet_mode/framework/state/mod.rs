@@ -121,9 +121,20 @@ struct Node {
     id: String,
     task: Task,
     report: Option<Report>,
+    /// Since when it is leaving for longer than a replacement.
+    leaves_since: Option<Instant>,
 }
 
 impl Node {
+    fn new(id: String, task: Task, report: Option<Report>) -> Self {
+        Node {
+            id,
+            task,
+            report,
+            leaves_since: None,
+        }
+    }
+
     /// Files the task that lifts the executor's memory limit, if the node's own task does not.
     fn burst_key(&self) -> String {
         self.id.replace("node.", "burst-")

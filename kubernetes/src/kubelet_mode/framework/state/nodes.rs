@@ -20,6 +20,8 @@ use crate::pod::demand::{Demand, Wish};
 
 /// Shortest time between two executors of one agent.
 const RELAUNCH: Duration = Duration::from_secs(10);
+/// How long a node that leaves waits for its address to be withdrawn, and for the grace period after that.
+const LINGER_MAX: Duration = NodesConfig::WITHDRAWAL_GRACE.saturating_mul(2);
 /// How often the same warning is logged.
 pub(super) const WARN_INTERVAL: Duration = Duration::from_secs(600);
 const LABEL_BYTES_MAX: usize = 63;
@@ -115,11 +117,11 @@ impl State {
             }
             Some(node) => (node.task.state, node.task.is_confirmed) = (task.state, true),
             None if task.is_over() => {}
-            None => drop(self.nodes.entry(agent.to_owned()).or_insert(Node {
-                id: id.clone(),
-                task,
-                report: None,
-            })),
+            None => drop(
+                self.nodes
+                    .entry(agent.to_owned())
+                    .or_insert(Node::new(id.clone(), task, None)),
+            ),
         }
     }
 
@@ -135,14 +137,7 @@ impl State {
             }),
             _ => {
                 let task = Task::new(&agent, NODE_SIZE, self.now);
-                self.nodes.insert(
-                    agent,
-                    Node {
-                        id: executor,
-                        task,
-                        report: Some(report),
-                    },
-                );
+                self.nodes.insert(agent, Node::new(executor, task, Some(report)));
                 self.reconcile_all();
             }
         }
@@ -349,8 +344,12 @@ impl State {
         let is_emptied = self.is_leaving(id) && !occupancy.inhabited.contains(id);
         let is_orphaned = self.report(id).is_some() && self.may_be_orphaned(agent);
         let is_published = matches!(self.stored_nodes.get(&agent.host.node), Some(NodeFacts::Ours { .. }));
+        let is_going = self.is_leaving(id) && self.replacement_of(id).is_none();
         let Some(node) = self.nodes.get_mut(id) else { return };
+        node.leaves_since = node.leaves_since.or(Some(self.now)).filter(|_| is_going);
         match &node.report {
+            // The end of a drain tells the operator that the machine can be switched off.
+            Some(report) if report.is_published && node.leaves_since.is_some_and(|at| self.now < at + LINGER_MAX) => {}
             _ if is_emptied || is_orphaned => {
                 node.task.is_released = true;
                 if self.pauses.allow("stop", &node.id, next) {
@@ -488,7 +487,7 @@ impl State {
                 own.limits.extend(bursts.then(|| tasks::memory_limit(f64::INFINITY)));
                 own.limits.extend(agent.host.knows_limits.then(tasks::unlimited_cpus));
                 let task = Task::new(&agent.id, NODE_SIZE, self.now);
-                self.nodes.insert(agent.id.clone(), Node { id, task, report: None });
+                self.nodes.insert(agent.id.clone(), Node::new(id, task, None));
                 let of_pods = claims.iter().filter_map(|claim| self.pod_task(claim));
                 let mut tasks: Vec<_> = [own].into_iter().chain(of_pods).collect();
                 tasks.extend(self.finish_handover(&place));

@@ -15,7 +15,7 @@ use crate::pod::demand::Wish;
 /// Holds the DaemonSets of a new node, or a replacement for each of the other add-ons.
 pub(super) const SPARE: Size = Size {
     millicores: 150,
-    megabytes: 210,
+    megabytes: 280,
 };
 /// That of the class `system-cluster-critical`. No class of a user reaches it.
 pub(super) const SYSTEM_PRIORITY: i32 = 2_000_000_000;

@@ -23,7 +23,7 @@ use std::path::Path;
 use std::time::Duration;
 use std::{fmt, io};
 
-use seams::PeekAndUpdate;
+use seams::{Peek, PeekAndUpdate};
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 use tokio::task::{JoinSet, spawn_blocking};
@@ -95,6 +95,7 @@ impl Ranges {
 pub(super) struct PortGuard {
     ranges: Ranges,
     workers: JoinSet<()>,
+    claims: Option<watch::Receiver<Claims>>,
 }
 
 impl PortGuard {
@@ -108,7 +109,7 @@ impl PortGuard {
             watch::Sender::new(claims::load()),
             watch::Sender::new(Status::default()),
         );
-        self.workers = JoinSet::new();
+        (self.workers, self.claims) = (JoinSet::new(), Some(claims.subscribe()));
         self.workers
             .spawn(report::publish(settings.name.clone(), status.subscribe()));
         self.workers
@@ -116,6 +117,12 @@ impl PortGuard {
         self.workers
             .spawn(claims::follow(ranges.clone(), settings.ip.clone(), claims));
         self.ranges = ranges;
+    }
+
+    /// Whether a Service has the node's address.
+    pub(super) fn is_published(&self) -> bool {
+        let claims = self.claims.as_ref();
+        claims.is_some_and(|all| all.peek().iter().any(|it| it.is_outside))
     }
 
     /// kube-proxy's rules outlive the node. This leaves only the rules that keep them away from future tasks.

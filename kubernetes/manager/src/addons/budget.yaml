@@ -1,7 +1,7 @@
 apiVersion: policy/v1
 kind: PodDisruptionBudget
-metadata: {name: coredns, namespace: kube-system}
+metadata: {name: ADD_ON, namespace: kube-system}
 spec:
-  selector: {matchLabels: {k8s-app: kube-dns}}
+  selector: {matchLabels: {mesoraft/add-on: ADD_ON}}
   maxUnavailable: 1
   unhealthyPodEvictionPolicy: AlwaysAllow
