@@ -8,6 +8,7 @@ mod condition;
 mod disk;
 mod drivers;
 mod effects;
+mod failover;
 mod master_messages;
 mod processes;
 mod senders;
@@ -35,7 +36,7 @@ use crate::AgentError;
 use crate::authentication::Authentication;
 use crate::book::{Book, Effect, ListedContainer, Ownership, Proof, Refusal, TaskContainer, view};
 use crate::config::AgentConfig;
-use crate::detector::Leader;
+use crate::detector::{Detection, Leader};
 use crate::host::Host;
 use crate::identity::Identity;
 use crate::processes::Change;
@@ -162,7 +163,7 @@ pub(crate) struct Actor {
     pub(crate) book: Book,
     links: Links,
     masters: client::MasterList,
-    suspicion: mpsc::Sender<String>,
+    detection: Detection,
     host: Box<dyn Host>,
     leader: Option<Leader>,
     /// Which link to the leader is the present one.
@@ -172,9 +173,7 @@ pub(crate) struct Actor {
     authentication: Option<Authentication>,
     /// Hosts whose messages were rejected.
     rejections: RecurringBy<IpAddr>,
-    /// When to look for the leader because of an unauthenticated ping, and the earliest time for that.
-    recheck_at: Option<Instant>,
-    next_recheck: Instant,
+    failover: failover::Failover,
     registration: Option<Registration>,
     claimant: claim::Claimant,
     /// That the master does not answer registrations.
@@ -216,7 +215,7 @@ impl Actor {
         seams: Seams,
         book: Book,
         links: Links,
-        (masters, suspicion): (client::MasterList, mpsc::Sender<String>),
+        (masters, detection): (client::MasterList, Detection),
         (host, identity): (Box<dyn Host>, Identity),
         authentication: Option<Authentication>,
     ) -> Self {
@@ -237,14 +236,13 @@ impl Actor {
             book,
             links,
             masters,
-            suspicion,
+            detection,
             leader: None,
             link_generation: 0,
             is_registered: false,
             authentication,
             rejections: RecurringBy::default(),
-            recheck_at: None,
-            next_recheck: now,
+            failover: failover::Failover::default(),
             registration: None,
             claimant: claim::Claimant::new(identity),
             unanswered: Recurring::default(),
@@ -406,6 +404,7 @@ impl Actor {
     /// A (possibly) new leader: register with it after a random time.
     fn lead_by(&mut self, leader: Leader) {
         tracing::info!(pid = %leader.pid, "following the leading master");
+        let has_called = leader.has_called;
         self.link_generation = self.links.link(leader.pid.address);
         if let Some(authentication) = &mut self.authentication {
             authentication.follow(leader.pid.address, Token::random(&self.seams));
@@ -419,32 +418,18 @@ impl Actor {
         self.is_registered = false;
         self.book.disconnected();
         self.ping_deadline = None;
-        self.recheck_at = None;
+        self.end_failover();
         let factor = self.config.registration_backoff_factor;
         let first = match self.book.agent_id() {
-            Some(id) => crate::registration::failover_spread(id, self.config.failover_jitter.min(factor)),
+            _ if has_called => Duration::ZERO,
+            Some(_) => self.config.failover_jitter.min(factor),
             None => factor,
         };
         let random = self.seams.random_u64();
         self.registration = Some(Registration::begin(Instant::now(), first, factor, random));
-    }
-
-    fn link_ended(&mut self, exited: Exited) {
-        let is_leader = self
-            .leader
-            .as_ref()
-            .is_some_and(|leader| leader.pid.address == exited.address);
-        if is_leader && exited.generation == self.link_generation {
-            tracing::info!(address = %exited.address, "lost the connection to the leading master");
-            self.suspect();
-        }
-    }
-
-    /// Has the detector look for the leader again.
-    fn suspect(&mut self) {
-        let Some(leader) = &self.leader else { return };
-        if self.suspicion.try_send(leader.address.clone()).is_err() {
-            tracing::debug!("leader detection is already pending");
+        // Even a timer that is due waits for the next tick.
+        if has_called {
+            self.register(Instant::now());
         }
     }
 
@@ -454,7 +439,7 @@ impl Actor {
         let others = [
             registration,
             self.ping_deadline,
-            self.recheck_at,
+            self.failover.due(),
             self.book.next_timer(),
             self.ends_by,
             self.lingers_until.filter(|until| *until > Instant::now()),
@@ -483,7 +468,7 @@ impl Actor {
             self.ping_deadline = Some(now + self.ping_timeout);
             self.suspect();
         }
-        self.recheck_leader(now);
+        self.follow_up_on_failover(now);
         if self.host.spare_due().is_some_and(|at| at <= now) {
             self.host.load_spare();
         }

@@ -190,6 +190,7 @@ impl Agent {
         let (exited_sender, exited) = mpsc::channel(SIGNALS_MAX);
         let (leader_sender, leaders) = mpsc::channel(SIGNALS_MAX);
         let (suspicion, suspicions) = mpsc::channel(SIGNALS_MAX);
+        let (hints, hinted) = mpsc::channel(SIGNALS_MAX);
         let links = Links::new(seams.clone(), own, exited_sender);
         let finder = LeaderFinder::new(&masters, seams.clone()).sharing_with(&links);
         let authentication = Authentication::new(&config, pid.clone()).map(|it| it.claiming(&seams, &info.hostname));
@@ -200,12 +201,17 @@ impl Agent {
             principals,
             seams: seams.clone(),
         };
+        let detection = detector::Detection {
+            finder,
+            suspicion,
+            hints,
+        };
         let mut actor = Actor::new(
             config,
             seams.clone(),
             book,
             links,
-            (masters.clone(), suspicion.clone()),
+            (masters.clone(), detection.clone()),
             (host, identity),
             authentication,
         );
@@ -219,7 +225,7 @@ impl Agent {
             actor.end_everything();
         }
         let saving = members::keep(&masters, actor.host().files(), &layout, inputs_sender.clone());
-        let following = detector::follow(finder, seams, suspicions, suspicion, leader_sender);
+        let following = detector::follow(detection, seams, (suspicions, hinted), leader_sender);
         let detector = (!cleans_up).then(|| seams::spawn(select(Box::pin(following), saving).map(drop)));
         let inbox = Inbox {
             inputs,

@@ -3,9 +3,10 @@
 //! A leader is told anew also when it is the same one again after a suspicion: it may have been restarted. Must never
 //! decide whether to register; that is `registration.rs`.
 
+use std::net::SocketAddrV4;
 use std::time::Duration;
 
-use client::{Encoding, LeaderFinder, MasterList, Operator};
+use client::{Encoding, LeaderChanges, LeaderFinder, MasterList, Operator};
 use libprocess::Upid;
 use master_common::TaskDigest;
 use seams::Seams;
@@ -30,20 +31,76 @@ pub(crate) struct Leader {
     /// How many more attempts to reregister may carry a digest in place of the running tasks.
     pub(crate) digest_attempts: u32,
     pub(crate) accepts_tickets: bool,
+    /// It has called this agent, and so is ready for it.
+    pub(crate) has_called: bool,
+}
+
+/// A master that is asked alone whether it leads.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Hint {
+    /// It has called. If it does not lead, all are asked.
+    Call(SocketAddrV4),
+    /// The link to it has broken. If it does not lead, the agent waits for a call.
+    Retry(SocketAddrV4),
+}
+
+/// The actor's end of [`follow`].
+#[derive(Clone, Debug)]
+pub(crate) struct Detection {
+    pub(crate) finder: LeaderFinder,
+    /// Takes the `host:port` of the present leader.
+    pub(crate) suspicion: mpsc::Sender<String>,
+    pub(crate) hints: mpsc::Sender<Hint>,
+}
+
+/// Returns the last hint, and the leader if that was right. A later call takes over, because the first caller may have died.
+async fn verify(
+    mut hint: Hint,
+    changes: &mut LeaderChanges,
+    hints: &mut mpsc::Receiver<Hint>,
+) -> (Hint, Option<String>) {
+    loop {
+        let (Hint::Call(master) | Hint::Retry(master)) = hint;
+        let next_call = async {
+            while let Some(next) = hints.recv().await {
+                match (hint, next) {
+                    (Hint::Call(_), Hint::Call(caller)) if caller == master => {}
+                    (_, Hint::Call(_)) => return Some(next),
+                    (_, Hint::Retry(_)) => {}
+                }
+            }
+            None
+        };
+        hint = tokio::select! {
+            biased;
+            leader = changes.follow_if_leading(master) => return (hint, leader),
+            Some(next) = next_call => next,
+        };
+    }
 }
 
 /// Runs until nobody listens.
 pub(crate) async fn follow(
-    finder: LeaderFinder,
+    Detection { finder, suspicion, .. }: Detection,
     seams: Seams,
-    mut suspicions: mpsc::Receiver<String>,
-    suspicion: mpsc::Sender<String>,
+    (mut suspicions, mut hints): (mpsc::Receiver<String>, mpsc::Receiver<Hint>),
     leaders: mpsc::Sender<Leader>,
 ) {
     let mut changes = finder.changes();
     let mut limit = GET_MASTER_TIMEOUT_MIN;
     loop {
-        let address = changes.next(&mut suspicions).await;
+        let (address, has_called) = tokio::select! {
+            biased;
+            Some(hint) = hints.recv() => match verify(hint, &mut changes, &mut hints).await {
+                (hint, Some(address)) => (address, matches!(hint, Hint::Call(_))),
+                (Hint::Call(_), None) => {
+                    changes.suspect();
+                    continue;
+                }
+                (Hint::Retry(_), None) => continue,
+            },
+            address = changes.next(&mut suspicions) => (address, false),
+        };
         let asked_at = Instant::now();
         match pid_of(&address, limit, &finder, &seams).await {
             Some(pid) => {
@@ -59,6 +116,7 @@ pub(crate) async fn follow(
                         accepts_tickets: finder.accepts_tickets(&address),
                         address,
                         digest_attempts,
+                        has_called,
                     })
                     .await
                     .is_err()
@@ -146,7 +204,13 @@ mod tests {
             let _server = Server::start(seams.clone(), listen, Limits::default(), Arc::new(DistantLeader)).await?;
             let ((suspicion, suspicions), (found, mut leaders)) = (mpsc::channel(1), mpsc::channel(1));
             let finder = LeaderFinder::new(&"host:5050".parse()?, seams.clone()).for_links(1);
-            tokio::spawn(follow(finder, seams, suspicions, suspicion, found));
+            let (hints, hinted) = mpsc::channel(1);
+            let detection = Detection {
+                finder,
+                suspicion,
+                hints,
+            };
+            tokio::spawn(follow(detection, seams, (suspicions, hinted), found));
             assert_eq!(leaders.recv().await.unwrap().pid.to_string(), "master@10.0.0.1:5050");
             Ok(())
         });

@@ -13,18 +13,6 @@ const RETRY_MAX: Duration = Duration::from_secs(60);
 /// Speed of a poor link (300 ms round trips with 2 % loss), in bytes a second.
 const SLOW_LINK_BYTES_PER_SECOND: usize = 32 * 1024;
 
-/// About the time in which a master takes one agent back.
-const SPREAD_PER_AGENT: Duration = Duration::from_micros(100);
-
-/// Within which time this agent speaks to a new leader. Masters number their agents (`…-S17`), so an id tells of how many there
-/// may be before it: a small cluster is back at once, and a large one still spreads over `limit`.
-pub(crate) fn failover_spread(agent_id: &str, limit: Duration) -> Duration {
-    let number = agent_id
-        .rsplit_once("-S")
-        .and_then(|(_, number)| number.parse::<u32>().ok());
-    number.map_or(limit, |number| (SPREAD_PER_AGENT * number).min(limit))
-}
-
 /// Attempts to register with one leader.
 #[derive(Debug)]
 pub(crate) struct Registration {
@@ -67,7 +55,7 @@ impl Registration {
 }
 
 /// A time from zero up to `bound`.
-fn below(bound: Duration, random: u64) -> Duration {
+pub(crate) fn below(bound: Duration, random: u64) -> Duration {
     let micros = u64::try_from(bound.as_micros()).unwrap_or(u64::MAX);
     Duration::from_micros(random % micros.saturating_add(1))
 }
@@ -75,15 +63,6 @@ fn below(bound: Duration, random: u64) -> Duration {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn the_first_agents_of_a_cluster_come_back_soonest() {
-        let spread = |id| failover_spread(id, Duration::from_millis(100)).as_millis();
-        assert_eq!(
-            ["c-S0", "c-S50", "c-S20000", "c-S99999999999", "other"].map(spread),
-            [0, 5, 100, 100, 100]
-        );
-    }
 
     #[tokio::test(start_paused = true)]
     async fn bounds_double_up_to_a_minute() {

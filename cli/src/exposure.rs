@@ -105,7 +105,10 @@ impl ExposureFlags {
             gate.find_user = Box::new(move |client, server| local_networks::find_user(&directory, client, server));
         }
         let gate = Arc::new(gate);
-        GatedNetwork(BTreeMap::from_iter(open.ports.into_iter().map(|it| (it, gate.clone()))))
+        GatedNetwork {
+            gates: BTreeMap::from_iter(open.ports.into_iter().map(|it| (it, gate.clone()))),
+            closes_first: None,
+        }
     }
 }
 

@@ -7,6 +7,7 @@
 //! This module never follows more than one redirect and pauses before it asks the same master again ([`Backoff`]).
 
 mod address_book;
+mod calls;
 mod question;
 #[cfg(test)]
 mod tests;
@@ -67,6 +68,8 @@ pub struct LeaderFinder {
     shares_connections: bool,
     spares: Arc<Mutex<Spares<String>>>,
     long_poll: Arc<Mutex<Option<LongPoll>>>,
+    /// See [`LeaderFinder::poll_every`].
+    poll_pause: watch::Sender<Option<Duration>>,
 }
 
 /// The latest long poll. A search takes it over, because a second request to that master would need a new connection.
@@ -111,6 +114,7 @@ impl LeaderFinder {
             found: Arc::default(),
             leaderless: Arc::default(),
             long_poll: Arc::default(),
+            poll_pause: watch::Sender::default(),
         }
     }
 
@@ -382,6 +386,7 @@ impl LeaderFinder {
         LeaderChanges {
             finder: self.clone(),
             current: None,
+            is_suspected: false,
             counts_terms: false,
         }
     }
@@ -415,6 +420,7 @@ pub struct LeaderChanges {
     finder: LeaderFinder,
     /// The present leader, and who watches over it.
     current: Option<(Named, Vigil)>,
+    is_suspected: bool,
     counts_terms: bool,
 }
 
@@ -425,15 +431,16 @@ impl LeaderChanges {
     /// it is the present one, this is looked into at once, and the answer is returned even when it is the same leader
     /// again (it may have been restarted). Suspicions of others are ignored.
     ///
-    /// Cancel safety: a dropped future loses nothing but a suspicion in hand, which time makes up for.
+    /// Cancel safety: a dropped future loses nothing.
     pub async fn next(&mut self, suspicions: &mut mpsc::Receiver<String>) -> String {
         let mut leader = match &mut self.current {
             None => self.finder.search(None).await,
             Some((leader, vigil)) => loop {
+                if self.is_suspected {
+                    break self.finder.search(Some(&leader.address)).await;
+                }
                 tokio::select! {
-                    Some(suspected) = suspicions.recv() => if suspected == leader.address {
-                        break self.finder.search(Some(&leader.address)).await;
-                    },
+                    Some(suspected) = suspicions.recv() => self.is_suspected = suspected == leader.address,
                     other = vigil.next_leader() => break other,
                 }
             },
@@ -451,6 +458,11 @@ impl LeaderChanges {
         self.settle(leader)
     }
 
+    /// The same as a suspicion of the present leader.
+    pub fn suspect(&mut self) {
+        self.is_suspected = true;
+    }
+
     /// The term of the leader returned last, if it was said.
     pub fn term(&self) -> Option<u64> {
         self.current.as_ref()?.0.term
@@ -466,7 +478,7 @@ impl LeaderChanges {
         if self.counts_terms {
             vigil = vigil.in_term(leader.term);
         }
-        self.current = Some((leader, vigil));
+        (self.current, self.is_suspected) = (Some((leader, vigil)), false);
         address
     }
 }

@@ -7,11 +7,11 @@ use std::time::Duration;
 use libprocess::Message;
 use master_common::claim;
 use proto::internal::{
-    AcknowledgeOperationStatusMessage, ApplyOperationMessage, CheckpointResourcesMessage,
+    AcknowledgeOperationStatusMessage, ApplyOperationMessage, CheckpointResourcesMessage, CountedPingSlaveMessage,
     DatedShutdownFrameworkMessage, DrainSlaveMessage, FrameworkToExecutorMessage, KillTaskMessage,
-    MasterSlaveConnection, PingSlaveMessage, RunTaskGroupMessage, RunTaskMessage, ShutdownExecutorMessage,
-    ShutdownMessage, SlaveRegisteredMessage, SlaveReregisteredMessage, StatusUpdateAcknowledgementMessage,
-    UnregisterSlaveMessage, UpdateFrameworkMessage,
+    MasterSlaveConnection, RunTaskGroupMessage, RunTaskMessage, ShutdownExecutorMessage, ShutdownMessage,
+    SlaveRegisteredMessage, SlaveReregisteredMessage, StatusUpdateAcknowledgementMessage, UnregisterSlaveMessage,
+    UpdateFrameworkMessage,
 };
 use seams::Recurring;
 use tokio::time::Instant;
@@ -173,7 +173,7 @@ impl Actor {
     }
 
     fn ping(&mut self, message: &Message) {
-        let Some(ping) = decode::<PingSlaveMessage>(message) else {
+        let Some(ping) = decode::<CountedPingSlaveMessage>(message) else {
             return;
         };
         if let Some(from) = &message.from {
@@ -181,10 +181,12 @@ impl Actor {
         }
         if self.is_registered && !message.from.as_ref().is_some_and(is_prober) && !self.is_from_stranger(message) {
             self.ping_deadline = Some(Instant::now() + self.ping_timeout);
-            if !ping.connected {
-                tracing::info!("the master considers this agent disconnected");
-                self.suspect();
+            if ping.called_agents.is_some() {
+                self.expect_calls(ping.called_agents);
             }
+        }
+        if !ping.connected {
+            self.called(message, true);
         }
     }
 

@@ -3,20 +3,15 @@
 //! executors are checked in `drivers.rs` instead.
 
 use std::net::IpAddr;
-use std::time::Duration;
 
 use bytes::Bytes;
 use libprocess::{Message, Token, Upid};
 use proto::internal::{FrameworkToExecutorMessage, PingSlaveMessage};
 use serde_json::json;
-use tokio::time::Instant;
 
 use super::Actor;
 use crate::decoding::message as decode;
 use crate::messages::{self, from_master};
-
-/// Least time between two searches for the leader that unauthenticated pings cause.
-const RECHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Any master may ping under such a name, to find out whether it reaches this agent.
 pub(super) fn is_prober(sender: &Upid) -> bool {
@@ -38,11 +33,8 @@ impl Actor {
                 self.links.send(crate::ACTOR_ID, from, messages::PONG, Bytes::new());
             }
             // A new leader has no token of this agent yet, and asks it to come back this way. Looking for the leader does no harm.
-            if self.is_registered
-                && !self.is_from_stranger(message)
-                && decode::<PingSlaveMessage>(message).is_some_and(|ping| !ping.connected)
-            {
-                self.recheck_at = Some(self.next_recheck.max(Instant::now()));
+            if decode::<PingSlaveMessage>(message).is_some_and(|ping| !ping.connected) {
+                self.called(message, false);
             }
             return false;
         }
@@ -63,15 +55,6 @@ impl Actor {
     pub(super) fn is_from_stranger(&self, message: &Message) -> bool {
         let is_leader = |sender: &Upid| self.leader.as_ref().is_some_and(|it| it.pid == *sender);
         (message.from.as_ref()).is_some_and(|it| !is_leader(it) && self.masters.is_stranger(it.address))
-    }
-
-    /// Looks for the leader, if an unauthenticated ping has asked for that and it is due.
-    pub(super) fn recheck_leader(&mut self, now: Instant) {
-        if self.recheck_at.take_if(|at| *at <= now).is_some() && self.is_registered {
-            tracing::info!("a master reports this agent as unknown");
-            self.next_recheck = now + RECHECK_INTERVAL;
-            self.suspect();
-        }
     }
 
     /// A v0 driver sends messages to its executors directly. All it can show is its address, as the master has announced it.

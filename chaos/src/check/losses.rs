@@ -5,7 +5,8 @@
 //! | cause | explains |
 //! | --- | --- |
 //! | the framework was removed, the agent has ended, or an operator has removed it | any loss from then on |
-//! | a fault, or an outage of the agent, since shortly before the launch or the agent's last registration | `TASK_UNREACHABLE`; any loss of a task that is not known to have started, or whose framework does not checkpoint |
+//! | a fault, or an outage of the agent, since shortly before the launch or the agent's last registration | any loss but `TASK_UNREACHABLE` of a task that is not known to have started, or whose framework does not checkpoint |
+//! | the same, unless the fault only stops or replaces a master | `TASK_UNREACHABLE` |
 //! | such a task starts after it was reported as unreachable or lost | any loss, if the task ends: its agent's report may be older than its start |
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -50,6 +51,8 @@ pub(super) struct Losses<'a> {
     writers: BTreeSet<&'a str>,
     /// Those that may affect any agent.
     faults: Vec<Range<Micros>>,
+    /// Those of them that may keep an agent from a working leader.
+    separations: Vec<Range<Micros>>,
     /// Those that stop agents or cut them off.
     agent_faults: Vec<Range<Micros>>,
     /// Whether agents may have outages that are not in the history: real ones, and hollow ones.
@@ -128,7 +131,8 @@ impl<'a> Losses<'a> {
             no_checkpoint: no_checkpoint.collect(),
             agents: agents(facts),
             writers,
-            faults: faults(facts),
+            faults: faults(facts, |_| true),
+            separations: faults(facts, |kind| !is_failover(kind)),
             agent_faults: periods(facts, |it| {
                 it.kind.cuts_off_clients()
                     || matches!(
@@ -177,7 +181,12 @@ impl<'a> Losses<'a> {
             }
             _ => launched,
         };
-        match self.was_disturbed(agent, since.saturating_sub(self.aftermath)..time.end) {
+        let faults = if state == "TASK_UNREACHABLE" {
+            &self.separations
+        } else {
+            &self.faults
+        };
+        match self.was_disturbed(agent, faults, since.saturating_sub(self.aftermath)..time.end) {
             true => Loss::Excused(AGENT_LOST),
             false => Loss::Unexplained,
         }
@@ -194,10 +203,10 @@ impl<'a> Losses<'a> {
         all.any(|it| it.start <= time.start && it.end >= time.end)
     }
 
-    fn was_disturbed(&self, agent: &str, time: Range<Micros>) -> bool {
+    fn was_disturbed(&self, agent: &str, faults: &[Range<Micros>], time: Range<Micros>) -> bool {
         let (real, hollow) = self.unrecorded;
         let outages = self.agents.get(agent).into_iter().flat_map(|it| &it.outages);
-        let mut all = self.faults.iter().chain(outages);
+        let mut all = faults.iter().chain(outages);
         hollow || (real && !self.writers.contains(agent)) || all.any(|it| it.start <= time.end && it.end >= time.start)
     }
 }
@@ -240,7 +249,18 @@ fn agents<'a>(facts: &Facts<'a>) -> BTreeMap<&'a str, Agent<'a>> {
     agents
 }
 
-fn faults(facts: &Facts<'_>) -> Vec<Range<Micros>> {
+/// After such a fault, every agent has to find the next leader in time.
+fn is_failover(kind: FaultKind) -> bool {
+    use FaultKind::{
+        AddMember, Kill, KillAll, Pause, RemoveMember, ReplaceMember, Snapshot, Stop, Transfer, Upgrade, Wipe,
+    };
+    matches!(
+        kind,
+        Kill | KillAll | Stop | Pause | Wipe | Transfer | Upgrade | Snapshot | AddMember | RemoveMember | ReplaceMember
+    )
+}
+
+fn faults(facts: &Facts<'_>, counts: fn(FaultKind) -> bool) -> Vec<Range<Micros>> {
     let is_harmless = |fault: &FaultRecord| {
         matches!(
             fault.kind,
@@ -249,7 +269,7 @@ fn faults(facts: &Facts<'_>) -> Vec<Range<Micros>> {
     };
     let rollbacks = super::parts::rollbacks(facts).into_iter().map(|it| it.began..it.ended);
     let starved = Starvation::of(facts).0;
-    let faults = periods(facts, |fault| !is_harmless(fault));
+    let faults = periods(facts, |fault| !is_harmless(fault) && counts(fault.kind));
     faults.into_iter().chain(rollbacks).chain(starved).collect()
 }
 

@@ -93,6 +93,8 @@ pub struct FleetConfig {
     pub oversubscribes: bool,
     /// Whether every second agent takes a launch for another task each time it comes, as unmodified agents of Mesos do, and says so.
     pub mixes_kinds: bool,
+    /// Whether all do.
+    pub are_unmodified: bool,
     /// How many times faster than real agents these register again and repeat their updates; at least 1.
     pub pace: u32,
     /// Takes what the agents see and report; nothing is written down without it. The agents' names are their host names.
@@ -126,6 +128,7 @@ impl FleetConfig {
             rises_again: false,
             oversubscribes: false,
             mixes_kinds: false,
+            are_unmodified: false,
             pace: 1,
             observer: None,
             new_executor: None,

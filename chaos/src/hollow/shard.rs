@@ -156,7 +156,7 @@ impl Memory {
                 checkpoint: Some(true),
                 ..AgentInfo::default()
             };
-            let deduplicates = !config.mixes_kinds || number % 2 == 0;
+            let deduplicates = !config.are_unmodified && (!config.mixes_kinds || number % 2 == 0);
             HollowAgent::new(actor, pid, info, seams.random_uuid(), deduplicates)
         });
         Memory {

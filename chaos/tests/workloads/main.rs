@@ -8,6 +8,7 @@
 mod agents;
 mod cluster;
 mod events;
+mod fleet_failover;
 mod frameworks;
 mod in_simulation;
 mod registers;

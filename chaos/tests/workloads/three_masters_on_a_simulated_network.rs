@@ -44,17 +44,23 @@ fn config(node_id: u64) -> MasterConfig {
     }
 }
 
+pub(crate) fn addresses() -> Vec<String> {
+    Vec::from_iter((1..=3).map(|id| format!("{}:{HTTP_PORT}", turmoil::lookup(name(id)))))
+}
+
+pub(crate) fn host_at(sim: &turmoil::Sim<'_>, address: &str) -> String {
+    let is_there = |host: &String| format!("{}:{HTTP_PORT}", sim.lookup(host.as_str())) == address;
+    (1..=3).map(name).find(is_there).expect("it is a master's address")
+}
+
 async fn framework(subscriptions: Subscriptions) -> turmoil::Result {
-    let masters: Vec<String> = (1..=3)
-        .map(|id| format!("{}:{HTTP_PORT}", turmoil::lookup(name(id))))
-        .collect();
     let info = FrameworkInfo {
         user: "root".to_owned(),
         name: "simulated".to_owned(),
         failover_timeout: Some(3600.0),
         ..FrameworkInfo::default()
     };
-    let config = SchedulerConfig::new(masters.join(",").parse::<MasterList>()?, info);
+    let config = SchedulerConfig::new(addresses().join(",").parse::<MasterList>()?, info);
     let (_scheduler, mut notices) = Scheduler::start(config, seams(99))?;
     while let Some(notice) = notices.next().await {
         if let Notice::Subscribed {
@@ -67,7 +73,7 @@ async fn framework(subscriptions: Subscriptions) -> turmoil::Result {
     Ok(())
 }
 
-fn run_until(sim: &mut turmoil::Sim<'_>, what: &str, mut done: impl FnMut() -> bool) {
+pub(crate) fn run_until(sim: &mut turmoil::Sim<'_>, what: &str, mut done: impl FnMut() -> bool) {
     let deadline = sim.elapsed() + LIMIT;
     while !done() {
         assert!(
@@ -78,10 +84,11 @@ fn run_until(sim: &mut turmoil::Sim<'_>, what: &str, mut done: impl FnMut() -> b
     }
 }
 
-#[test]
-fn a_framework_keeps_its_id_when_the_leading_master_dies_on_a_simulated_network() {
+/// With three masters.
+pub(crate) fn simulation() -> turmoil::Sim<'static> {
     let mut sim = turmoil::Builder::new()
         .rng_seed(7)
+        .tcp_capacity(4096)
         .simulation_duration(Duration::from_secs(600))
         .tick_duration(Duration::from_millis(1))
         .min_message_latency(Duration::from_micros(100))
@@ -94,7 +101,12 @@ fn a_framework_keeps_its_id_when_the_leading_master_dies_on_a_simulated_network(
             Err(reason.into())
         });
     }
-    let subscriptions = Subscriptions::default();
+    sim
+}
+
+#[test]
+fn a_framework_keeps_its_id_when_the_leading_master_dies_on_a_simulated_network() {
+    let (mut sim, subscriptions) = (simulation(), Subscriptions::default());
     let seen = subscriptions.clone();
     sim.client("framework", framework(seen));
 
@@ -102,11 +114,7 @@ fn a_framework_keeps_its_id_when_the_leading_master_dies_on_a_simulated_network(
         !subscriptions.lock().unwrap().is_empty()
     });
     let (leader, framework_id) = subscriptions.lock().unwrap()[0].clone();
-    let crashed = (1..=3)
-        .map(name)
-        .find(|host| format!("{}:{HTTP_PORT}", sim.lookup(host.as_str())) == leader)
-        .expect("the framework subscribed at one of the masters");
-    sim.crash(crashed.as_str());
+    sim.crash(host_at(&sim, &leader));
 
     run_until(&mut sim, "the framework subscribes again", || {
         subscriptions.lock().unwrap().len() >= 2

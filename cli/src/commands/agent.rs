@@ -173,7 +173,7 @@ struct TimerFlags {
     #[arg(long, setting = "DURATION", default_value = "1secs")]
     registration_backoff_factor: MesosDuration,
 
-    /// Maximum delay before the agent reregisters with a new leader; capped by --registration_backoff_factor
+    /// Maximum delay before the agent reregisters with a new leader that has not called it; capped by --registration_backoff_factor
     #[arg(long, setting = "DURATION", default_value = "100ms")]
     failover_jitter: MesosDuration,
 

@@ -55,6 +55,9 @@ const DETECTION_THREADS: usize = 1;
 const DETECTION_SHARE: u64 = 2;
 /// Open files kept for the log and the peers.
 const OWN_FILES: u64 = 1_000;
+/// The Raft port takes the last ones of the descriptor table. The kernel allocates all of that, at eight bytes each.
+const RAFT_DESCRIPTORS: u64 = 128;
+const DESCRIPTOR_TABLE_MAX: u64 = 1 << 18;
 
 /// The replicated log below the working directory.
 pub(super) const LOG_DIRECTORY: &str = "replicated_log";
@@ -273,14 +276,17 @@ pub(crate) fn main(args: Args, notes: &[String], warnings: Vec<String>) -> anyho
         let encryption = args.encryption.clone();
         let access = args.access.clone();
         let secrets_key = args.fleet.secrets_key.clone();
-        let seams = patient_network::seams(args.exposure.network(open));
+        let (mut network, mut open_files) = (args.exposure.network(open), process::raise_open_files()?);
+        // The followers elect as soon as this port closes.
+        let floor = open_files.min(DESCRIPTOR_TABLE_MAX).saturating_sub(RAFT_DESCRIPTORS);
+        network.closes_first = Some((args.raft_port, floor.try_into()?));
+        let seams = patient_network::seams(network);
         let mut config = args.into_config()?;
         let (seams, certificates) = encryption.apply(seams, &mut config, secrets_key)?;
         config.warnings = warnings;
         config.certificates = Some(certificates);
         config.validate()?;
         config.log_runtime = Some(log_threads);
-        let mut open_files = process::raise_open_files()?;
         if let Some(detection) = &mut config.detection {
             detection.runtime = detection_threads;
             let sessions = usize::try_from(open_files / DETECTION_SHARE).unwrap_or(usize::MAX);

@@ -78,6 +78,12 @@ impl Vigil {
         let mut asked_at = Instant::now();
         loop {
             sleep_until(asked_at + INTERVAL).await;
+            let pause = *self.finder.poll_pause.peek();
+            if let Some(pause) = pause {
+                // The agents of a fleet have all begun at the same failover.
+                let percent = 50 + (self.finder.seams.random_u64() % 51) as u32;
+                sleep_until(asked_at + pause * percent / 100).await;
+            }
             self.finder.keep_spares(&self.leader);
             asked_at = Instant::now();
             if let Some(other) = self.ask_next().await {
@@ -120,7 +126,8 @@ impl Vigil {
     /// woken up may break a good connection.
     pub(crate) async fn ask_next(&mut self) -> Option<Named> {
         let witness = &self.choose_witness()?;
-        let named = match self.term {
+        let polls_long = self.finder.poll_pause.peek().is_none();
+        let named = match self.term.filter(|_| polls_long) {
             Some(term) => self
                 .finder
                 .watch(witness, (&self.leader, term), self.timeout)

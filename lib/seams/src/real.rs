@@ -7,6 +7,7 @@ mod resolve;
 use std::collections::BTreeMap;
 use std::io;
 use std::net::SocketAddr;
+use std::os::fd::{AsFd, OwnedFd, RawFd};
 use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -28,7 +29,7 @@ pub struct TokioNetwork;
 
 impl Network for TokioNetwork {
     fn listen(&self, address: SocketAddr) -> BoxFuture<'_, io::Result<Box<dyn Listener>>> {
-        Box::pin(async move { listen(address, None) })
+        Box::pin(async move { listen(address, None, None) })
     }
 
     fn connect<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<BoxStream>> {
@@ -51,13 +52,20 @@ impl Network for TokioNetwork {
     }
 }
 
-/// A [`TokioNetwork`] with a gate at each of these ports.
+/// A [`TokioNetwork`] that treats some of its ports differently.
 #[derive(Clone, Debug, Default)]
-pub struct GatedNetwork(pub BTreeMap<u16, Arc<Gate>>);
+pub struct GatedNetwork {
+    /// By port.
+    pub gates: BTreeMap<u16, Arc<Gate>>,
+    /// A port whose listener and connections get descriptors from this number on. Linux closes the highest ones of a killed
+    /// process first, and takes 100 ms for 10,000 sockets. Only speed may depend on that.
+    pub closes_first: Option<(u16, RawFd)>,
+}
 
 impl Network for GatedNetwork {
     fn listen(&self, address: SocketAddr) -> BoxFuture<'_, io::Result<Box<dyn Listener>>> {
-        Box::pin(async move { listen(address, self.gate(address.port())) })
+        let floor = self.closes_first.filter(|(port, _)| *port == address.port());
+        Box::pin(async move { listen(address, self.gate(address.port()), floor.map(|(_, floor)| floor)) })
     }
 
     fn connect<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<BoxStream>> {
@@ -69,11 +77,17 @@ impl Network for GatedNetwork {
     }
 
     fn gate(&self, port: u16) -> Option<Arc<Gate>> {
-        self.0.get(&port).cloned()
+        self.gates.get(&port).cloned()
     }
 }
 
-fn listen(address: SocketAddr, gate: Option<Arc<Gate>>) -> io::Result<Box<dyn Listener>> {
+/// The socket keeps its descriptor if no higher one is free.
+fn raise<S: AsFd + From<OwnedFd>>(socket: S, floor: Option<RawFd>) -> S {
+    let raised = floor.and_then(|floor| rustix::io::fcntl_dupfd_cloexec(&socket, floor).ok());
+    raised.map_or(socket, S::from)
+}
+
+fn listen(address: SocketAddr, gate: Option<Arc<Gate>>, floor: Option<RawFd>) -> io::Result<Box<dyn Listener>> {
     let domain = socket2::Domain::for_address(address);
     let socket = socket2::Socket::new(domain, socket2::Type::STREAM, None)?;
     // A restarted process takes its port back although old connections linger in TIME_WAIT.
@@ -81,14 +95,15 @@ fn listen(address: SocketAddr, gate: Option<Arc<Gate>>) -> io::Result<Box<dyn Li
     socket.set_nonblocking(true)?;
     socket.bind(&address.into())?;
     socket.listen(LISTEN_BACKLOG)?;
-    let socket = TcpListener::from_std(socket.into())?;
-    Ok(Box::new(TokioListener { socket, gate }))
+    let socket = TcpListener::from_std(raise(socket, floor).into())?;
+    Ok(Box::new(TokioListener { socket, gate, floor }))
 }
 
 #[derive(Debug)]
 struct TokioListener {
     socket: TcpListener,
     gate: Option<Arc<Gate>>,
+    floor: Option<RawFd>,
 }
 
 impl Listener for TokioListener {
@@ -98,6 +113,10 @@ impl Listener for TokioListener {
                 let (stream, peer, stranger) = match &self.gate {
                     Some(gate) => gate.pass(&self.socket).await?,
                     None => self.socket.accept().await.map(|(stream, peer)| (stream, peer, None))?,
+                };
+                let stream = match self.floor {
+                    Some(_) => TcpStream::from_std(raise(stream.into_std()?, self.floor))?,
+                    None => stream,
                 };
                 // Fails for a connection that its peer has already reset; the next one is not to suffer for it.
                 if let Ok(mut connection) = Connection::new(stream, Side::Server) {

@@ -42,6 +42,7 @@ pub const FEATURES: &[Feature] = &[
     MIGRATIONS,
     UNIQUE_IDS,
     TENANTS,
+    CALLS,
 ];
 
 /// A new cluster begins with a snapshot of a former one: the command `RestoreState`, and the record that says so.
@@ -169,6 +170,12 @@ pub(crate) const UNIQUE_IDS: Feature = Feature {
 pub const TENANTS: Feature = Feature {
     since: 21,
     name: "grants, and owners in the ZooKeeper store",
+};
+
+/// Every new leader calls its agents at once, so they wait for that.
+pub const CALLS: Feature = Feature {
+    since: 22,
+    name: "agents that wait for a new leader's call",
 };
 
 /// The version of the previous release. A leader serves only from it on, so only replays and followers meet an earlier one.

@@ -15,10 +15,13 @@ pub fn push(port: u16) -> Result<()> {
         ("coredns", "coredns/coredns:v1.14.2"),
         ("metrics-server", "metrics-server/metrics-server:v0.8.1"),
         ("local-path-provisioner", "rancher/local-path-provisioner:v0.0.37"),
-        ("traefik", "library/traefik:v3.7.1"),
     ] {
         Layer::of_programs(&[(name, &program()?.with_file_name(name))])?.push(port, image, &[name], &[])?;
     }
+    // This Traefik needs the dynamic loader, which `ldd` lists only for a program with libraries.
+    let traefik = program()?.with_file_name("traefik");
+    let programs = [("traefik", traefik.as_path()), ("true", Path::new("/usr/bin/true"))];
+    Layer::of_programs(&programs)?.push(port, "library/traefik:v3.7.1", &["traefik"], &[])?;
     Layer::of_busybox()?.push(port, "library/busybox:1.37.0", &[], &["sh"])?;
     with_firewall_tools("bin", "kube-router")?.push(
         port,

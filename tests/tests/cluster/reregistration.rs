@@ -57,6 +57,21 @@ fn an_agent_sends_a_digest_and_its_tasks_only_on_request() -> Result<()> {
 }
 
 #[test]
+fn agents_follow_the_calls_of_two_leaders_in_quick_succession() -> Result<()> {
+    let mut cluster = Cluster::builder().masters(5).agents(3).start()?;
+    for _ in 0..2 {
+        let leader = cluster.wait_for_leader()?;
+        cluster.masters[leader].kill9()?;
+    }
+    let port = cluster.leader_port()?;
+    wait_until("all are back", PATIENCE, || Ok(master::active_agents(port)?.len() == 3))?;
+    // An agent's own question to a follower may come between the election and the call.
+    let logs = String::from_iter(cluster.agents.iter().map(|it| it.log_text()));
+    ensure!(logs.contains("a master asks this agent to reregister"), "{logs}");
+    cluster.passed()
+}
+
+#[test]
 fn a_follower_holds_a_long_poll_until_the_next_leader_is_known() -> Result<()> {
     let mut cluster = Cluster::builder().agents(0).start()?;
     let leader = cluster.wait_for_leader()?;

@@ -270,8 +270,8 @@ fn the_manual_leads_from_three_empty_servers_to_a_secured_cluster() -> Result<()
     let servers = boot(3, Cgroups::Delegated)?;
     let first = &servers[0];
     let said = follow_manual(&servers, |commands| {
- commands.contains("kubernetes create") || commands.contains("http://ADDRESS")
-})?;
+        commands.contains("kubernetes create") || commands.contains("http://ADDRESS")
+    })?;
     ensure!(said.lines().any(|line| line == "hello"), "{said}");
     first.eventually(
         "ruok() { echo ruok | timeout 20 openssl s_client -quiet -connect 10.0.0.1:2281 $@ 2>&1; }

@@ -227,7 +227,7 @@ const BENCHES: &[Bench] = &[
                 .map(drop)
         },
         without: None,
-        quick: &["--agents=200", "--frameworks=50", "--seconds=2"],
+        quick: &["--agents=200", "--frameworks=50", "--seconds=2", "--failovers=2"],
     },
     Bench {
         name: "extender",

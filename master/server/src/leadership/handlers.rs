@@ -139,7 +139,7 @@ handler! {
 handler! {
     /// Marks agents unreachable, within the rate limits.
     RemovalHandler from removals of AgentHandler, UnconfirmedHandler;
-    reads { context, registry, outage }
+    reads { context, tenure, registry, outage, roll_call }
     writes { agents, proposals, timers }
 }
 
@@ -148,7 +148,7 @@ handler! {
     OfferHandler from offering of FrameworkHandler, AgentHandler, SettingsHandler, OperationHandler, LaunchHandler,
         AcceptHandler;
     reads { context, tenure, registry, agents, senders, names }
-    writes { frameworks, allocator, offers, inverse_offers, reoffers, framework_counters, roll_call, timers }
+    writes { frameworks, allocator, offers, inverse_offers, reoffers, framework_counters, timers }
 }
 
 handler! {
@@ -172,7 +172,7 @@ handler! {
 handler! {
     /// Follows up on the requests that agents have not confirmed.
     UnconfirmedHandler from confirmations of OperationHandler, LaunchHandler, RegistrationHandler;
-    reads { context, registry, frameworks, outage, senders, names, deliveries }
+    reads { context, tenure, registry, frameworks, outage, senders, names, deliveries, roll_call }
     writes { agents, unconfirmed, proposals, timers }
 }
 

@@ -159,17 +159,16 @@ impl Leadership {
             context,
         };
         leadership.context.authentication.migration.note_current();
+        leadership.context.links.expect_peers(leadership.registry.agent_count());
         let config = &leadership.context.config;
         leadership.timers.at(now + config.allocation_interval, Timer::Allocate);
-        leadership
-            .timers
-            .at(now + config.agent_reregister_timeout, Timer::RecoveredAgents);
+        leadership.timers.at(
+            now + config.agent_reregister_timeout.min(config.total_ping_timeout()),
+            Timer::RecoveredAgents,
+        );
         leadership
             .timers
             .at(now + proposals::SWEEP_INTERVAL, Timer::SweepProposals);
-        leadership
-            .timers
-            .at(now + agents::nudge::FIRST_NUDGE, Timer::Nudge(None));
         leadership.timers.at(now + PEER_CHECK_INTERVAL, Timer::CheckPeers);
         leadership.revocation().recover_lockouts();
         leadership.framework_handler().recover_frameworks(now);
@@ -241,8 +240,8 @@ impl Leadership {
     /// Called once after each turn of the actor, so that bursts coalesce.
     pub(crate) fn end_turn(&mut self) {
         let _span = self.enter();
-        let is_in_burst = self.roll_call.is_in_burst(Instant::now());
-        self.proposer().ask_for_confirmation(is_in_burst);
+        self.agent_handler().call_agents(Instant::now());
+        self.proposer().ask_for_confirmation();
         self.agent_handler().recount_agents();
         self.offering().allocate_requested();
     }

@@ -35,8 +35,6 @@ pub(crate) enum Timer {
     ReregisterTimeout(AgentId, u64),
     /// Recovered agents that have not come back are marked unreachable, some at a time.
     RecoveredAgents,
-    /// Recovered agents behind this one are asked to come back.
-    Nudge(Option<AgentId>),
     /// An agent has not confirmed something in time.
     CheckAgent(AgentId),
     /// The log has rejected a driver's call.

@@ -234,7 +234,10 @@ impl Upstream {
             && self.opened_at.elapsed() < AGENT_TIMEOUT
         {
             let agent_id = AgentId::from(&source.agent_id);
-            let is_settling = actor::ask(&self.context, move |it| it.view().is_agent_settling(&agent_id));
+            let is_settling = actor::ask(&self.context, move |it| {
+                it.agent_handler().need_agent(&agent_id);
+                it.view().is_agent_settling(&agent_id)
+            });
             if is_settling.await.ok_or(NOT_LEADING)? {
                 self.postponed = Some((relayed, Instant::now() + AGENT_POLL_INTERVAL));
                 return Ok(());

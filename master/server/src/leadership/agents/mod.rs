@@ -1,13 +1,11 @@
 //! Agents: registration and reregistration, pings, removal, and the requests that they have yet to confirm.
 
 mod admission;
-#[cfg(test)]
-mod burst_tests;
+pub(crate) mod calls;
 pub(crate) mod connections;
 mod deactivation;
 pub(crate) mod impaired;
 pub(crate) mod moved;
-pub(crate) mod nudge;
 pub(crate) mod outage;
 mod outcomes;
 pub(crate) mod registration;

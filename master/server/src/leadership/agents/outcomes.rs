@@ -44,7 +44,7 @@ impl RegistrationHandler<'_> {
             return self.agents.end_registration(pid);
         }
         if !self.agents.contains(agent_id) {
-            self.roll_call.agent_back();
+            self.roll_call.agent_back(agent_id);
         }
         self.admitted(agent_id, pid);
     }

@@ -34,8 +34,6 @@ pub(crate) struct Reregistering {
     pub(crate) keeps_resources: bool,
     /// Of the report.
     digest: u64,
-    /// It sent a [`TaskDigest`]. Such an agent reports its condition without a ping.
-    is_short: bool,
 }
 
 impl RegistrationHandler<'_> {
@@ -165,7 +163,6 @@ impl RegistrationHandler<'_> {
             pid: from.clone(),
             decision,
             digest,
-            is_short,
         });
         if is_continuous {
             self.agents.begin_repeated_registration(from);
@@ -227,7 +224,6 @@ impl RegistrationHandler<'_> {
             is_recovered,
             keeps_resources,
             digest,
-            is_short,
         } = reregistering;
         let _span = crate::leadership::spans::registration(&pid, Some(&agent_id));
         let is_connected = self.messenger().connected_at(&agent_id) == Some(&pid);
@@ -244,18 +240,13 @@ impl RegistrationHandler<'_> {
         tracing::info!(%agent_id, %pid, "agent reregistered");
         let was_here = self.agents.contains(&agent_id);
         if is_recovered && !was_here {
-            self.roll_call.agent_back();
+            self.roll_call.agent_back(&agent_id);
         }
         if is_connected && (keeps_resources || decision.command.is_none()) {
             // Requested, or repeated because the answer took long: what it is offered and how it is pinged stay as they are.
             self.agents.pong(&pid);
         } else {
-            // Pings and pongs would be a third of the messages of a burst.
-            let now = Instant::now();
-            let can_wait = is_short && self.roll_call.is_in_burst(now);
-            let later = now + self.context.config.agent_ping_timeout / 2;
-            self.agent_handler()
-                .connect_agent(&agent_id, &pid, if can_wait { later } else { now });
+            self.agent_handler().agent_connected(&agent_id, &pid);
             self.agents.answer_report(&agent_id, digest);
         }
         if !was_here {

@@ -20,9 +20,16 @@ const UNREACHABLE_PER_TURN: usize = 100;
 /// Pause between two such goes.
 const UNREACHABLE_PAUSE: Duration = Duration::from_millis(250);
 
+/// Of all agents, for the short timeout.
+const SILENT_PERCENT_MAX: f64 = 50.0;
+
+/// After the last agent's return, the missing ones have been [probed](super::unregistered) within this time.
+const PROBE_TIME: Duration = Duration::from_secs(10);
+
 impl RemovalHandler<'_> {
-    /// Agents of the registry that have not come back to this leadership in time. If they are more than the limit none is
-    /// given up, where a Mesos master ends: whoever led next would find the same.
+    /// Agents of the registry that have not come back to this leadership in time: silent ones within the ping timeout, and
+    /// others within the reregistration timeout. If they are more than the limit none is given up, where a Mesos master ends:
+    /// whoever led next would find the same.
     pub(crate) fn recovered_agents_due(&mut self, now: Instant) {
         let is_missing = |agent_id: &&AgentId| !self.agents.contains(agent_id);
         let ids = || self.registry.agents().map(|agent| &agent.id);
@@ -31,6 +38,13 @@ impl RemovalHandler<'_> {
             return;
         }
         let config = &self.context.config;
+        let deadline = self.tenure.started() + config.agent_reregister_timeout;
+        let is_early = now < deadline;
+        let next_look = Some(now + config.agent_ping_timeout).filter(|at| !is_early || *at < deadline);
+        let next_look = next_look.unwrap_or(deadline);
+        if is_early && !self.trusts_silence(missing, admitted, now) {
+            return self.timers.at(next_look, Timer::RecoveredAgents);
+        }
         if exceeds(missing, admitted, config.recovery_agent_removal_limit) {
             tracing::error!(
                 missing,
@@ -46,15 +60,15 @@ impl RemovalHandler<'_> {
         let turn: Vec<AgentId> = ids()
             .filter(is_missing)
             .filter(|id| !self.is_locked_out(id, now) && !self.has_yet_to_move(id))
+            .filter(|id| !is_early || self.is_silent(id))
             .take(UNREACHABLE_PER_TURN)
             .cloned()
             .collect();
-        let mut again = now
-            + if turn.is_empty() {
-                config.agent_ping_timeout
-            } else {
-                UNREACHABLE_PAUSE
-            };
+        let mut again = if turn.is_empty() {
+            next_look
+        } else {
+            now + UNREACHABLE_PAUSE
+        };
         for agent_id in &turn {
             if let Err(next) = self.mark_unreachable(agent_id, "agent did not reregister after the failover", now) {
                 again = next;
@@ -62,6 +76,25 @@ impl RemovalHandler<'_> {
             }
         }
         self.timers.at(again, Timer::RecoveredAgents);
+    }
+
+    /// If most agents are missing, the cause is more likely a power cut or the masters' network, and worth the long timeout.
+    fn trusts_silence(&self, missing: usize, admitted: usize, now: Instant) -> bool {
+        let limit = self.context.config.recovery_agent_removal_limit.min(SILENT_PERCENT_MAX);
+        let last_arrival = self.roll_call.latest_agent_at().unwrap_or(self.tenure.started());
+        !exceeds(missing, admitted, limit)
+            && now >= last_arrival + PROBE_TIME
+            && !self.context.authentication.migration.is_in_progress()
+    }
+
+    /// It has been called, and responds to nothing. Restored and imported agents may still be with other masters.
+    fn is_silent(&self, agent_id: &AgentId) -> bool {
+        let agent = self
+            .registry
+            .agent(agent_id)
+            .filter(|it| !it.is_awaited() && !it.is_restored());
+        let pid = agent.and_then(|it| Upid::parse(&it.pid));
+        pid.is_some_and(|pid| !self.agents.is_registering(&pid) && self.agents.unregistered.agent_id(&pid).is_none())
     }
 
     /// Its tasks are unknown, so frameworks would launch duplicates. `status` names it until it moves or is marked gone.
@@ -122,6 +155,7 @@ mod tests {
 
     use super::*;
     use crate::leadership::agents::state::Agents;
+    use crate::leadership::agents::unregistered::state::Cause;
     use crate::leadership::fixture::{Led, Listening, admitted, master};
 
     #[tokio::test]
@@ -136,6 +170,32 @@ mod tests {
                 .removals()
                 .recovered_agents_due(Instant::now() + Duration::from_secs(hours * 3600));
             assert_eq!(led.leadership.view().soft_state().proposals, proposals);
+        }
+        master.shutdown(false).await;
+    }
+
+    #[tokio::test]
+    async fn a_silent_agent_gets_the_ping_timeout_after_a_failover_unless_most_are_missing() {
+        let master = master().await;
+        let config = &master.context().config;
+        let (short, long) = (config.total_ping_timeout(), config.agent_reregister_timeout);
+        for (back, responding, after, removals) in
+            [(2, 0, short, 2), (2, 1, short, 1), (1, 0, short, 0), (1, 1, long, 3)]
+        {
+            let (mut log, mut agents) = (Fixture::new(), Vec::new());
+            for _ in 0..4 {
+                let agent = Listening::start().await;
+                agents.push((admitted(&mut log, &agent, understanding(0)), agent));
+            }
+            let leadership = &mut Led::new(master.context(), log).leadership;
+            for (id, agent) in &agents[..back] {
+                leadership.agent_handler().agent_connected(id, &agent.pid);
+            }
+            for (_, agent) in &agents[back..back + responding] {
+                leadership.unregistered().note_unregistered(&agent.pid, Cause::Unknown);
+            }
+            leadership.removals().recovered_agents_due(Instant::now() + after);
+            assert_eq!(leadership.view().soft_state().proposals, removals, "{back} are back");
         }
         master.shutdown(false).await;
     }

@@ -1,6 +1,6 @@
 //! Who has come back to this leadership, and when that is written into the history of leaderships.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use master_core::Registry;
@@ -9,19 +9,13 @@ use master_core::ids::{AgentId, FrameworkId};
 use master_core::registry::{Comeback, Recovery};
 use tokio::time::Instant;
 
+use super::calls::Calls;
+
 /// Pause between two reports, so that a fleet that comes back costs a few entries of the log.
 const REPORT_PAUSE: Duration = Duration::from_secs(1);
 
 /// Pause before a report is repeated that has not been committed.
 const REPEAT_PAUSE: Duration = Duration::from_secs(10);
-
-/// Agents reregister in a burst while so many have come within this time.
-const BURST_AGENTS: usize = 256;
-const BURST_TIME: Duration = Duration::from_millis(500);
-
-/// Deferred offers are made in steps, with a pause for other inputs. Those of a whole fleet would block the actor for seconds.
-const OFFERS_PER_STEP: usize = 512;
-const OFFER_PAUSE: Duration = Duration::from_millis(5);
 
 /// The count of one leadership.
 #[derive(Debug)]
@@ -31,11 +25,7 @@ pub(crate) struct RollCall {
     recovery: Recovery,
     missing_frameworks: BTreeSet<FrameworkId>,
     reported: Option<(Instant, Recovery)>,
-    /// Agents whose offers wait until the others have been taken back.
-    unoffered: BTreeSet<AgentId>,
-    next_offers: Instant,
-    /// When the latest agents came.
-    arrivals: VecDeque<Instant>,
+    pub(crate) calls: Calls,
 }
 
 impl RollCall {
@@ -56,9 +46,7 @@ impl RollCall {
             },
             missing_frameworks: registry.frameworks().map(|it| it.id.clone()).collect(),
             reported: None,
-            unoffered: BTreeSet::new(),
-            next_offers: Instant::now(),
-            arrivals: VecDeque::new(),
+            calls: Calls::new(registry, Instant::now()),
         }
     }
 
@@ -70,52 +58,14 @@ impl RollCall {
     }
 
     /// An agent that a former leadership admitted is here for the first time.
-    pub(crate) fn agent_back(&mut self) {
+    pub(crate) fn agent_back(&mut self, agent_id: &AgentId) {
         count(&mut self.recovery.agents, self.started);
-        self.arrivals.truncate(BURST_AGENTS - 1);
-        self.arrivals.push_front(Instant::now());
-    }
-
-    /// The queue in this process can be short while most of the fleet waits in socket buffers.
-    pub(crate) fn is_in_burst(&self, now: Instant) -> bool {
-        self.arrivals
-            .get(BURST_AGENTS - 1)
-            .is_some_and(|at| now < *at + BURST_TIME)
+        self.calls.answer(agent_id);
     }
 
     /// When the latest of them came.
     pub(crate) fn latest_agent_at(&self) -> Option<Instant> {
         Some(self.started + self.recovery.agents.after?)
-    }
-
-    /// Whether some are still missing, and one has come since that moment.
-    pub(crate) fn agents_keep_coming(&self, since: Instant) -> bool {
-        let Comeback { back, expected, .. } = self.recovery.agents;
-        back < expected && self.latest_agent_at().is_some_and(|at| at >= since)
-    }
-
-    pub(crate) fn offer_later(&mut self, agents: impl Iterator<Item = AgentId>) {
-        self.unoffered.extend(agents);
-    }
-
-    pub(crate) fn has_unoffered(&self) -> bool {
-        !self.unoffered.is_empty()
-    }
-
-    /// When the next deferred offers are considered, if there are any.
-    pub(crate) fn offers_due(&self) -> Option<Instant> {
-        self.has_unoffered().then_some(self.next_offers)
-    }
-
-    pub(crate) fn pause_offers(&mut self) {
-        self.next_offers = Instant::now() + OFFER_PAUSE;
-    }
-
-    /// The agents of the next step.
-    pub(crate) fn take_unoffered(&mut self) -> BTreeSet<AgentId> {
-        std::iter::from_fn(|| self.unoffered.pop_first())
-            .take(OFFERS_PER_STEP)
-            .collect()
     }
 
     /// What to propose now, if the history lags behind.

@@ -19,12 +19,6 @@ use crate::leadership::frameworks::stream::event;
 use crate::leadership::handlers::OfferHandler;
 use crate::leadership::timers::Timer;
 
-/// So many waiting messages keep the actor busy for a tenth of a second, if they are reports of agents.
-pub(crate) const LONG_LINE: usize = 1_000;
-
-/// While they do, one of so many is offered at once.
-const OFFERED_ONE_OF: usize = 32;
-
 pub(crate) fn roles_of(registry: &Registry, framework_id: &FrameworkId) -> Vec<String> {
     registry.framework(framework_id).map_or_else(Vec::new, |framework| {
         framework.roles().into_iter().map(str::to_owned).collect()
@@ -34,41 +28,20 @@ pub(crate) fn roles_of(registry: &Registry, framework_id: &FrameworkId) -> Vec<S
 impl OfferHandler<'_> {
     pub(crate) fn allocate_periodically(&mut self, due: Instant, now: Instant) {
         // This run offers again what was declined.
-        if !self.agents_wait(due) && !self.roll_call.has_unoffered() {
-            self.allocate(None, due);
-        }
+        self.allocate(None, due);
         self.make_inverse_offers(now);
         self.reoffers.expire(now);
         self.timers
             .at(now + self.context.config.allocation_interval, Timer::Allocate);
     }
 
-    /// Agents that wait to be taken back come before offers: until then their tasks cannot be killed, nor report.
-    fn agents_wait(&self, now: Instant) -> bool {
-        let lately = now - self.context.config.allocation_interval;
-        let is_queued = self.context.mailbox.messages_waiting() >= LONG_LINE;
-        (is_queued || self.roll_call.is_in_burst(now)) && self.roll_call.agents_keep_coming(lately)
-    }
-
     /// Offers what the last inputs made available.
     pub(crate) fn allocate_requested(&mut self) {
         self.reoffer_freed();
         self.offer_declined();
-        if self.roll_call.offers_due().is_some_and(|due| due <= Instant::now()) {
-            if !self.agents_wait(Instant::now()) {
-                let agents = self.roll_call.take_unoffered();
-                self.allocate(Some(&agents), Instant::now());
-            }
-            self.roll_call.pause_offers();
-        }
         let Some(due) = self.note_requested_runs() else { return };
         match self.allocator.take_requested() {
             Requested::Nothing => {}
-            Requested::Agents(agents) if self.agents_wait(due) => {
-                let some: BTreeSet<AgentId> = agents.iter().step_by(OFFERED_ONE_OF).cloned().collect();
-                self.roll_call.offer_later(agents.difference(&some).cloned());
-                self.allocate(Some(&some), due);
-            }
             Requested::Agents(agents) => self.allocate(Some(&agents), due),
             Requested::AllAgents => self.allocate(None, due),
         }
@@ -95,14 +68,12 @@ impl OfferHandler<'_> {
 
     /// Has the resources of a declined offer go to the next framework at the end of this turn.
     pub(super) fn pass_on(&mut self, offer: &Offer) {
-        if !self.agents_wait(Instant::now()) {
-            self.allocator.note_decline(
-                self.tenure.age_micros(),
-                &offer.framework_id,
-                &offer.role,
-                &offer.agent_id,
-            );
-        }
+        self.allocator.note_decline(
+            self.tenure.age_micros(),
+            &offer.framework_id,
+            &offer.role,
+            &offer.agent_id,
+        );
     }
 
     pub(super) fn send_offers(&mut self, allocations: impl IntoIterator<Item = Allocation>) {
@@ -335,81 +306,27 @@ pub(super) fn agent_url(hostname: &str, pid: &Upid) -> v1::Url {
 
 #[cfg(test)]
 mod tests {
-    use futures_util::FutureExt;
-    use master_core::fixture::{Fixture, understanding};
-    use tokio::task::unconstrained;
+    use proto::v1::scheduler::event::Type;
 
     use super::*;
-    use crate::actor::Input;
-    use crate::leadership::fixture::{Led, Listening, admitted, master, reregistration};
     use crate::leadership::frameworks::stream::MediaType;
+    use crate::leadership::scenario::Scenario;
 
     #[tokio::test]
-    async fn a_periodic_run_is_left_out_only_while_agents_come_back_in_a_long_line() {
-        let (agents, mut log) = ([Listening::start().await, Listening::start().await], Fixture::new());
-        let reports = agents
-            .each_ref()
-            .map(|agent| reregistration(&admitted(&mut log, agent, understanding(0)), &agent.pid));
-        let master = master().await;
-        let context = master.context();
-        let mut led = Led::new(context, log);
-        let runs = || context.metrics.allocation_runs.samples(Instant::now())[0].value;
-        let allocates = |led: &mut Led, last_run: Instant| {
-            let (before, due) = (runs(), last_run + context.config.allocation_interval);
-            led.leadership.offering().allocate_periodically(due, due);
-            runs() > before
-        };
-        let start = Instant::now();
-        led.leadership.message(&reports[0]);
-        led.confirm(1);
-        assert!(allocates(&mut led, start), "nobody waits");
+    async fn a_framework_that_loses_an_event_gets_no_further_one_and_its_offers_return() {
+        let mut scenario = Scenario::start(true).await;
+        let id = scenario.framework_id.clone();
+        scenario.led.leadership.allocator.activate_framework(&id);
+        scenario.led.leadership.end_turn();
+        assert_eq!(scenario.led.leadership.offers.iter().count(), 1);
+        drop(scenario.led.events_of(&id, MediaType::Json));
 
-        // Without an await the master's own actor takes none of them out.
-        for _ in 0..LONG_LINE {
-            let sent = context.mailbox.send(Input::Message(reports[1].clone(), None));
-            unconstrained(sent).now_or_never().unwrap().unwrap();
-        }
-        assert!(!allocates(&mut led, start));
-        let later = Instant::now() + context.config.allocation_interval;
-        assert!(allocates(&mut led, later), "no agent has come since the last run");
-        led.leadership.message(&reports[1]);
-        led.confirm(2);
-        assert!(allocates(&mut led, start), "all are back");
-        master.shutdown(false).await;
-    }
-
-    #[tokio::test]
-    async fn while_agents_come_back_in_a_long_line_some_are_offered_at_once_and_the_rest_afterwards() {
-        let (mut log, mut agents, mut reports) = (Fixture::new(), Vec::new(), Vec::new());
-        let framework_id = log.framework(&[]);
-        for _ in 0..=2 * OFFERED_ONE_OF {
-            let agent = Listening::start().await;
-            let id = admitted(&mut log, &agent, understanding(0));
-            reports.push(reregistration(&id, &agent.pid));
-            agents.push(agent);
-        }
-        let master = master().await;
-        let context = master.context();
-        let mut led = Led::new(context, log);
-        let _events = led.events_of(&framework_id, MediaType::Protobuf);
-        led.leadership.framework_handler().framework_to_allocator(&framework_id);
-        led.leadership.offering().allocate_requested();
-        let come_back = |led: &mut Led, reports: &[libprocess::Message], before: u64| {
-            for (number, report) in (before + 1..).zip(reports) {
-                led.leadership.message(report);
-                led.confirm(number);
-            }
-            led.leadership.offering().allocate_requested();
-            led.leadership.offers.ids_where(|_| true).len()
-        };
-
-        for _ in 0..LONG_LINE {
-            let sent = context.mailbox.send(Input::Message(reports[0].clone(), None));
-            unconstrained(sent).now_or_never().unwrap().unwrap();
-        }
-        let (first, last) = reports.split_at(2 * OFFERED_ONE_OF);
-        assert_eq!(come_back(&mut led, first, 0), 2);
-        assert_eq!(come_back(&mut led, last, first.len() as u64), reports.len());
-        master.shutdown(false).await;
+        let leadership = &mut scenario.led.leadership;
+        assert!(!leadership.events().send_event(&id, &event(Type::Heartbeat)));
+        assert!(leadership.frameworks.subscriber(&id).is_none());
+        leadership.run_timers(Instant::now());
+        assert_eq!(leadership.offers.iter().count(), 0);
+        assert!(leadership.frameworks.get(&id).unwrap().removal_due().is_some());
+        scenario.end().await;
     }
 }

@@ -6,10 +6,11 @@ use std::net::SocketAddrV4;
 use libprocess::Upid;
 use master_core::effect::{SendKill, SendTasks};
 use master_core::ids::{AgentId, FrameworkId};
+use master_core::version::CALLS;
 use planted::Bug;
 use proto::internal::{
-    DatedShutdownFrameworkMessage, DrainSlaveMessage, KillTaskMessage, MasterSlaveConnection, PingSlaveMessage,
-    ShutdownFrameworkMessage, UpdateFrameworkMessage,
+    CountedPingSlaveMessage, DatedShutdownFrameworkMessage, DrainSlaveMessage, KillTaskMessage, MasterSlaveConnection,
+    PingSlaveMessage, ShutdownFrameworkMessage, UpdateFrameworkMessage,
 };
 use proto::v1::TaskInfo;
 use proto::v1::agent_info::capability::Type as Capability;
@@ -80,6 +81,18 @@ impl<'a> Messenger<'a> {
         Some(MasterSlaveConnection {
             total_ping_timeout_seconds: Some(seconds),
         })
+    }
+
+    /// The regular ping. It tells our agents how long a call may take after a failover.
+    pub(crate) fn ping(&self, agent_id: &AgentId, connected: bool) {
+        let Some(agent) = self.agents.get(agent_id) else { return };
+        let count = self.registry.agent_count().try_into().unwrap_or(u32::MAX);
+        let ping = CountedPingSlaveMessage {
+            connected,
+            called_agents: (self.registry.has(CALLS) && !self.is_apache(agent_id)).then_some(count),
+        };
+        let (pid, body) = (agent.pid(), prost::Message::encode_to_vec(&ping));
+        self.send_encoded::<PingSlaveMessage>(self.names.known_to(pid), pid, body);
     }
 
     /// Tells one agent that this leadership does not know it.

@@ -26,9 +26,6 @@ use crate::replication::state_machine::{self, ProposalId};
 /// How often waiting callers are looked at; their deadline is coarser than a failover takes.
 pub(super) const SWEEP_INTERVAL: Duration = Duration::from_millis(250);
 
-/// Confirmations that share a round while a fleet reregisters.
-const READS_PER_BURST_ROUND: usize = 192;
-
 /// Proposals in flight beyond which the log is congested, if a commit takes no time.
 const WINDOW: usize = 1_024;
 /// The part of a commit's round trip and sync that adds one proposal to that, so that slow links and disks lose no throughput.
@@ -191,14 +188,7 @@ impl Proposer<'_> {
     }
 
     /// Asks once for all that were to be confirmed in this turn of the actor: a failover brings them by the thousand.
-    pub(super) fn ask_for_confirmation(&mut self, is_in_burst: bool) {
-        // The next turn follows at once, and a round costs as much as ten reregistrations.
-        if self.proposals.unasked() < READS_PER_BURST_ROUND
-            && self.context.mailbox.messages_waiting() >= READS_PER_BURST_ROUND
-            && is_in_burst
-        {
-            return;
-        }
+    pub(super) fn ask_for_confirmation(&mut self) {
         let reads = self.proposals.take_unasked();
         if reads.is_empty() {
             return;

@@ -103,10 +103,6 @@ impl Proposals {
         self.unasked.push(read);
     }
 
-    pub(crate) fn unasked(&self) -> usize {
-        self.unasked.len()
-    }
-
     pub(crate) fn take_unasked(&mut self) -> Vec<ProposalId> {
         std::mem::take(&mut self.unasked)
     }

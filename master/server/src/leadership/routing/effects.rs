@@ -193,10 +193,12 @@ impl Leadership {
     fn perform(&mut self, effect: Effect, before: &Registry) {
         match effect {
             Effect::SendTasks(launch) => {
+                self.agent_handler().need_agent(&launch.agent_id);
                 self.operation_handler().deliver_launch(&launch);
                 self.confirmations().expect_launches(&launch.tasks);
             }
             Effect::SendKill(kill) => {
+                self.agent_handler().need_agent(&kill.agent_id);
                 self.messenger().send_kill(&kill);
                 self.confirmations().expect_kill(&kill);
             }

@@ -13,13 +13,14 @@ impl Leadership {
         self.timers
             .next_deadline()
             .into_iter()
-            .chain(self.roll_call.offers_due())
+            .chain(self.roll_call.calls.due())
             .min()
     }
 
     /// Does everything that is due.
     pub(crate) fn run_timers(&mut self, now: Instant) {
         let _span = self.enter();
+        self.agent_handler().call_agents(now);
         while let Some(due) = self.timers.next_deadline()
             && let Some(timer) = self.timers.pop_due(now)
         {
@@ -48,7 +49,6 @@ impl Leadership {
                     self.agent_handler().reregister_timeout(&agent_id, generation, now)
                 }
                 Timer::RecoveredAgents => self.removals().recovered_agents_due(now),
-                Timer::Nudge(after) => self.agent_handler().nudge_due(after.as_ref(), now),
                 Timer::CheckAgent(agent_id) => self.confirmations().check_agent(&agent_id, now),
                 Timer::Retry(call) => self.framework_handler().retry(call),
                 Timer::OfferTimeout(offer_id) => self.offering().rescind(&offer_id),

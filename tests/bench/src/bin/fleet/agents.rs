@@ -5,6 +5,7 @@ use std::net::Ipv4Addr;
 use std::path::PathBuf;
 use std::process::{Child, ChildStdin, ChildStdout, Command, Stdio};
 use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
 
 use anyhow::{Context, Result};
 use bench::fleet::resources;
@@ -20,6 +21,8 @@ use crate::system::master_list;
 /// Set in the processes that [`Agents::start`] starts.
 pub(crate) const CHILD_VARIABLE: &str = "BENCH_FLEET_AGENTS";
 pub(crate) const RESOURCES: &str = "cpus:64;mem:262144";
+/// The default of `--registration_backoff_factor`.
+const APACHE_BACKOFF: Duration = Duration::from_secs(1);
 /// Its port, and up to three connections with each master.
 const FILES_PER_AGENT: usize = 10;
 /// For the connections that are being replaced.
@@ -30,6 +33,7 @@ const SPARE_FILES_PER_AGENT: usize = 1;
 pub(crate) struct Plan {
     pub(crate) masters: String,
     pub(crate) is_hollow: bool,
+    pub(crate) is_like_apache: bool,
     /// The identity that finds the leader.
     pub(crate) operator: Option<PathBuf>,
     /// The address and identity of each agent, if the cluster is secured.
@@ -40,11 +44,11 @@ pub(crate) struct Plan {
 #[derive(Clone, Copy, Deserialize, Serialize)]
 pub(crate) enum Request {
     Count,
+    /// The exact number of those that are back, which costs more.
+    CountAll,
     CountHandshakes,
     /// From now on, an agent is back when it has registered again.
     Mark,
-    /// Only hollow agents can do without.
-    SendDigests(bool),
     PrepareRestart,
     /// Continues after the response.
     Restart,
@@ -181,15 +185,23 @@ async fn serve_hollow(plan: &Plan, lines: impl Iterator<Item = std::io::Result<S
         heeds_commands: true,
         hostname_prefix: format!("hollow-{}", std::process::id()),
         identities,
+        are_unmodified: plan.is_like_apache,
+        registration_spread: if plan.is_like_apache {
+            APACHE_BACKOFF
+        } else {
+            Duration::ZERO
+        },
         ..FleetConfig::new(masters.clone(), plan.agents.len(), resources(RESOURCES)?.to_proto())
     };
     let fleet = Arc::new(Fleet::start(config, masters.seams()).await?);
+    if plan.is_like_apache {
+        fleet.send_digests(false);
+    }
     let mut mark = None;
     for line in lines {
         match serde_json::from_str(&line?)? {
-            Request::Count | Request::CountHandshakes | Request::PrepareRestart => {}
+            Request::Count | Request::CountAll | Request::CountHandshakes | Request::PrepareRestart => {}
             Request::Mark => mark = Some(fleet.counts().snapshot().reregistrations),
-            Request::SendDigests(enabled) => fleet.send_digests(enabled),
             Request::Restart => drop(tokio::spawn(restart(fleet.clone()))),
             Request::FinishTasks => fleet.finish_all_tasks().await,
         }

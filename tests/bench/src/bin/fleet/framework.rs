@@ -21,6 +21,7 @@ pub(crate) struct Seen {
     pub(crate) offers: VecDeque<Offer>,
     pub(crate) offered: u64,
     pub(crate) running: u64,
+    pub(crate) subscriptions: u64,
     /// Cleared when this agent is offered.
     pub(crate) awaited: Option<AgentId>,
     launched: u64,
@@ -58,6 +59,7 @@ async fn follow(scheduler: Scheduler, mut notices: Notices, board: Board, kept: 
         for notice in std::iter::once(first).chain(std::iter::from_fn(|| notices.try_next())) {
             let mut seen = board.lock();
             let Notice::Event(event) = notice else {
+                seen.subscriptions += u64::from(matches!(notice, Notice::Subscribed { .. }));
                 seen.offers.clear();
                 seen.disconnections += 1;
                 continue;

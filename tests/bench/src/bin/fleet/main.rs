@@ -3,6 +3,7 @@
 mod agents;
 mod allocation;
 mod cgroup;
+mod failover;
 mod framework;
 mod overload;
 mod port;
@@ -34,14 +35,17 @@ enum Part {
 #[derive(Debug, Parser)]
 #[command(name = "bench-fleet")]
 struct Arguments {
-    /// Simulated agents
-    #[arg(long, default_value_t = 5000)]
-    agents: usize,
+    /// Simulated agents; each number gets a cluster of its own
+    #[arg(long, value_delimiter = ',', default_value = "5000")]
+    agents: Vec<usize>,
     /// Give the secured cluster hollow agents, as the others have. Like Apache's they send no tokens, and they cost less
     #[arg(long)]
     hollow: bool,
-    /// Failovers of each kind
-    #[arg(long, default_value_t = 3)]
+    /// Give it hollow agents that return to a new leader as Apache's do: uncalled, within a second, and with full reports
+    #[arg(long = "like_apache")]
+    like_apache: bool,
+    /// Failovers in each cluster
+    #[arg(long, default_value_t = 10)]
     failovers: usize,
     /// Frameworks in the part on allocation, five for each role
     #[arg(long, default_value_t = 1000)]
@@ -89,7 +93,7 @@ async fn main() -> Result<()> {
     }
     let arguments = Arguments::parse();
     // The leader needs most: up to three for each connected agent or framework, and some that are being replaced.
-    let files = 3 * (arguments.agents + arguments.frameworks) as u64;
+    let files = 3 * (arguments.agents.iter().max().unwrap_or(&0) + arguments.frameworks) as u64;
     ensure!(
         cluster_tests::processes::raise_open_files()? > files,
         "this needs {files} open files; raise the limit, or lower --agents"
@@ -108,8 +112,10 @@ async fn main() -> Result<()> {
         "MiB",
         "freed to offered, ms",
     ]);
-    for kind in &arguments.systems {
-        let system = System::start(*kind, &arguments).await?;
+    let mut failovers = Table::new(&failover::COLUMNS);
+    let sizes = |kind| arguments.agents.iter().map(move |agents| (kind, *agents));
+    for (kind, agents) in arguments.systems.iter().flat_map(sizes) {
+        let system = System::start(*kind, agents, &arguments).await?;
         if has(Part::Launches) {
             launches.row(shown(work::launches(&system, length).await?));
         }
@@ -117,7 +123,7 @@ async fn main() -> Result<()> {
             let resident = work::fill(&system).await?;
             // First, because an overload can end the tasks.
             if has(Part::Failover) {
-                work::failover(&system, arguments.failovers).await?;
+                failovers.row(shown(failover::measure(&system, arguments.failovers).await?));
             }
             if has(Part::Overload) {
                 overload::run(&system, &resident, &arguments.loads, length).await?;
@@ -133,6 +139,7 @@ async fn main() -> Result<()> {
             }
         }
     }
+    failovers.print("from kill -9 of the leader");
     launches.print("tasks launched, reported and acknowledged");
     allocation.print("allocation with quotas, reservations and filters");
     machine::print_facts();

@@ -136,7 +136,12 @@ impl RealAgents {
     pub(crate) fn handle(&mut self, request: Request) -> Result<Counts> {
         let mut counts = Counts::default();
         match request {
-            Request::Count | Request::SendDigests(_) => {}
+            Request::Count => {}
+            Request::CountAll => {
+                let all = self.hosts.iter().zip(&self.marks);
+                counts.back = all.filter(|(host, mark)| host.machine.registrations() > **mark).count() as u64;
+                return Ok(counts);
+            }
             Request::CountHandshakes => {
                 let life = self.life.lock().unwrap_or_else(PoisonError::into_inner);
                 let networks = &life.as_ref().context("the agents are down")?.networks;

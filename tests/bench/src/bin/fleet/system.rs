@@ -153,7 +153,7 @@ impl Drop for System {
 }
 
 impl System {
-    pub(crate) async fn start(kind: Kind, arguments: &Arguments) -> Result<System> {
+    pub(crate) async fn start(kind: Kind, agents: usize, arguments: &Arguments) -> Result<System> {
         let limits = arguments
             .cpus
             .iter()
@@ -168,11 +168,12 @@ impl System {
         let admin = masters(&site, kind, "admin")?;
         let plan = Plan {
             masters: addresses(&site, kind),
-            is_hollow: arguments.hollow || kind != Kind::Secured,
+            is_hollow: arguments.hollow || arguments.like_apache || kind != Kind::Secured,
+            is_like_apache: arguments.like_apache,
             operator: identity(&site, kind, "admin"),
             agents: match kind {
-                Kind::Secured => enroll(&site, arguments.agents).await?,
-                _ => vec![None; arguments.agents],
+                Kind::Secured => enroll(&site, agents).await?,
+                _ => vec![None; agents],
             },
         };
         let system = System {

@@ -1,22 +1,18 @@
-//! Launches and failovers without overload.
+//! Launches without overload.
 
-use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anyhow::Result;
 use bench::cost::Meter;
 use bench::fleet::resources;
 use bench::spread::show;
-use bench::table::{Table, mebibytes};
 use chaos::launcher::{Launcher, LauncherConfig};
 use client::Scheduler;
-use nix::sys::signal::Signal;
 use serde_json::{Value, json};
 use tokio::time::sleep;
 
-use crate::agents::Request;
-use crate::framework::{Board, Framework, LASTING, SMALL};
+use crate::framework::{LASTING, SMALL};
 use crate::system::System;
 use crate::until;
 
@@ -89,50 +85,4 @@ pub(crate) async fn launches(system: &System, length: Duration) -> Result<[Strin
         own.per(tasks)?,
     ];
     tear_down(system, launcher.schedulers()).await.map(|()| row)
-}
-
-pub(crate) async fn failover(system: &System, count: usize) -> Result<()> {
-    let quiet = Framework::start(&system.masters("quiet")?, "quiet", 8, Board::default())?;
-    let mut table = Table::new(&[
-        "reports",
-        "new task, ms",
-        "all agents",
-        "leader's CPU",
-        "agents' CPU",
-        "handshakes",
-        "former leader's MiB",
-    ]);
-    let kinds = [("digests", true), ("full", false)];
-    for (name, sends_digests) in kinds.into_iter().filter(|it| it.1 || system.agents.are_hollow) {
-        system.agents.request(Request::SendDigests(sends_digests))?;
-        for _ in 0..count {
-            system.settle().await?;
-            let ((number, pid), handshakes) = (system.leader().await?, system.agents.handshakes()?);
-            let memory = Meter::start([pid])?.largest_resident_bytes();
-            let (followers, agents) = (system.follower_meters(number)?, Meter::start(system.agents.pids())?);
-            system.agents.request(Request::Mark)?;
-            let killed = Instant::now();
-            cluster_tests::processes::signal(pid, Signal::SIGKILL)?;
-            quiet.run_task(SMALL).await?;
-            let first = killed.elapsed();
-            system.agents.come_back().await?;
-            let (all, of_agents) = (killed.elapsed(), agents.spent()?);
-            let spent = followers.iter().map(|(number, meter)| Ok((*number, meter.spent()?)));
-            let spent = spent.collect::<Result<BTreeMap<_, _>>>()?;
-            let handshakes = system.agents.handshakes()? - handshakes;
-            let times = [first, all, spent[&system.leader().await?.0], of_agents].map(|it| it.as_millis().to_string());
-            let row = [
-                &[name.to_owned()][..],
-                &times,
-                &[handshakes.to_string(), mebibytes(memory)],
-            ]
-            .concat();
-            table.row(crate::shown(row));
-            system.site.run(&format!(
-                "eventually is_gone {pid}; start {number} master; eventually mesoraft status"
-            ))?;
-        }
-    }
-    table.print("from kill -9 of the leader");
-    tear_down(system, [&quiet.scheduler]).await
 }

@@ -8,7 +8,6 @@ use master_core::command::LoseTasks;
 use master_core::ids::{AgentId, FrameworkId};
 use master_core::machine::CommandKind;
 use master_core::resources::Resources;
-use proto::internal::PingSlaveMessage;
 use proto::v1::task_status::Reason;
 use proto::v1::{TaskState, agent_info};
 use tokio::time::Instant;
@@ -34,11 +33,6 @@ pub(crate) fn used_by_framework(registry: &master_core::Registry, agent_id: &Age
 impl AgentHandler<'_> {
     /// The agent is registered, again or for the first time: links to it, offers its resources, starts to ping it.
     pub(crate) fn agent_connected(&mut self, agent_id: &AgentId, pid: &Upid) {
-        self.connect_agent(agent_id, pid, Instant::now());
-    }
-
-    /// The same with the time of the first ping.
-    pub(super) fn connect_agent(&mut self, agent_id: &AgentId, pid: &Upid, first_ping: Instant) {
         let link = self.context.links.link(pid.address);
         let registered_at = self.context.seams.clock.now_micros();
         let connected = self.agents.connect(agent_id, pid, link, registered_at);
@@ -56,7 +50,7 @@ impl AgentHandler<'_> {
         self.offering().offer_if_used(agent_id);
         self.offering().note_unavailability(agent_id);
         self.timers
-            .at(first_ping, Timer::Ping(agent_id.clone(), connected.registration));
+            .at(Instant::now(), Timer::Ping(agent_id.clone(), connected.registration));
     }
 
     pub(crate) fn add_agent_to_allocator(&mut self, agent_id: &AgentId) {
@@ -110,8 +104,7 @@ impl AgentHandler<'_> {
         };
         let connected = agent.is_connected();
         let silent = agent.missed_pings() >= allowed;
-        self.messenger()
-            .send_to_agent(agent_id, &PingSlaveMessage { connected });
+        self.messenger().ping(agent_id, connected);
         self.timers
             .at(now + interval, Timer::Ping(agent_id.clone(), generation));
         if silent {

@@ -27,11 +27,13 @@ use tokio::time::Instant;
 pub(crate) use self::state::{CONFIRMATION_TIMEOUT, Request, Unconfirmed};
 use self::state::{Overdue, Subject, TaskRun, Watch};
 use crate::leadership::handlers::UnconfirmedHandler;
-use crate::leadership::offers::allocation::LONG_LINE;
 use crate::leadership::operations::delivery::state::{Deliveries, Delivery};
 use crate::leadership::operations::uuid;
 use crate::leadership::timers::Timer;
 use crate::metrics::Event;
+
+/// So many waiting messages keep the actor busy for a tenth of a second, if they are reports of agents.
+const LONG_LINE: usize = 1_000;
 
 /// Requests that are looked up in one turn of the actor.
 const LOOKUPS_PER_SWEEP: usize = 20_000;

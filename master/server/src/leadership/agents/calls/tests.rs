@@ -1,11 +1,9 @@
-//! Leadership leaves a master and returns to it before its agents look who leads: no agent sees a change.
-//!
-//! Two leaderships of one master, one after the other, on the same registry; the moments are given to the timers, so that
-//! nothing depends on how fast the test runs.
+//! The moments are given to the timers, so that nothing depends on how fast a test runs.
 
 use std::sync::Arc;
 
 use master_core::command::{AdmitAgent, AgentFacts, AnnounceLeader};
+use master_core::fixture::Fixture;
 use master_core::machine::{Command, CommandKind};
 use master_core::registry::{Restoration, RestorationParts};
 use master_core::{Encoded, Position, Registry, Timestamp};
@@ -75,20 +73,19 @@ async fn agents_that_did_not_see_leadership_leave_and_return_are_asked_to_come_b
     let mut second = leadership(context, 3, &registry);
     let started = second.tenure.started();
     second.agent_handler().agent_connected(&ids[1], &back.pid);
-    second.run_timers(started + FIRST_NUDGE - Duration::from_millis(1));
-    second.run_timers(started + FIRST_NUDGE);
+    second.run_timers(Instant::now());
     assert!(!absent.ping().await, "it is told that this leadership does not know it");
     assert!(back.ping().await, "the agent that is back is pinged as usual");
 
     // As long as it stays away it is asked again, and whenever it is heard of; the other one never.
-    second.run_timers(started + FIRST_NUDGE + ROUND_PAUSE);
+    second.run_timers(started + ROUND_PAUSE);
     assert!(!absent.ping().await);
     second.message(&status_update(&ids[0], &absent.pid));
     assert!(!absent.ping().await);
     second.agent_handler().agent_connected(&ids[0], &absent.pid);
     second.run_timers(Instant::now());
     assert!(absent.ping().await, "it is back");
-    second.run_timers(started + FIRST_NUDGE + 2 * ROUND_PAUSE);
+    second.run_timers(started + 3 * ROUND_PAUSE);
     drop(second);
     // Messages to one agent arrive in order: a late question would come before this.
     for agent in [&mut absent, &mut back] {
@@ -116,8 +113,51 @@ async fn a_restore_does_not_ask_the_agents_of_its_backup() {
 
     let master = master().await;
     let mut first = leadership(master.context(), 1, &restored);
-    first.run_timers(first.tenure.started() + FIRST_NUDGE);
+    first.run_timers(first.tenure.started() + ROUND_PAUSE);
     assert_eq!(master.counters()["master/slaves_nudged"], 0);
     drop(first);
+    master.shutdown(false).await;
+}
+
+#[test]
+fn the_emptiest_agents_alternate_with_the_reservations_of_each_role() {
+    let (mut log, mut agents) = (Fixture::new(), Vec::new());
+    let totals = [
+        "cpus:1",
+        "cpus:9",
+        "cpus:5",
+        "cpus(a):8",
+        "cpus(a):7",
+        "cpus(a):6",
+        "cpus(b):2",
+    ];
+    for (number, total) in (0..).zip(totals) {
+        let id = log.agent(number);
+        let mut agent = log.registry.agent(&id).unwrap().as_ref().clone();
+        agent.total = master_core::resources::Resources::parse_flag(total, "*").unwrap();
+        agents.push(agent);
+    }
+    let order = order::by_usefulness(agents.iter()).into_iter().rev();
+    let positions = order.map(|id| agents.iter().position(|it| it.id == id).unwrap());
+    assert_eq!(Vec::from_iter(positions), [1, 3, 2, 6, 0, 4, 5]);
+}
+
+#[tokio::test]
+async fn an_agent_that_a_request_waits_for_is_called_once_and_before_the_others() {
+    let (mut last, master) = (Listening::start().await, master().await);
+    let others = Listening::start().await;
+    let pids = Vec::from_iter((0..40).map(|number| Upid::new(format!("slave({number})").as_str(), others.pid.address)));
+    let (registry, _) = registry(&Vec::from_iter(pids.iter().chain([&last.pid])));
+    let id = &registry.agents_at(&last.pid.to_string().into()).next().unwrap().id;
+    let mut leadership = leadership(master.context(), 1, &registry);
+    let (now, queue) = (Instant::now(), &mut leadership.roll_call.calls.queue);
+    queue.sort_by_key(|it| it != id);
+    for (needs, calls) in [(0, 16), (1, 17), (1, 17)] {
+        (0..needs).for_each(|_| leadership.agent_handler().need_agent(id));
+        leadership.agent_handler().call_agents(now);
+        assert_eq!(master.counters()["master/slaves_nudged"], calls);
+    }
+    assert!(!last.ping().await);
+    drop(leadership);
     master.shutdown(false).await;
 }
