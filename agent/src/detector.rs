@@ -11,7 +11,7 @@ use libprocess::Upid;
 use master_common::TaskDigest;
 use seams::Seams;
 use tokio::sync::mpsc;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout_at};
 
 /// Timeout of asking a leader for its pid: at first, and at most. No other leader is noticed meanwhile, so it is short, and
 /// doubles whenever it expires.
@@ -35,13 +35,15 @@ pub(crate) struct Leader {
     pub(crate) has_called: bool,
 }
 
-/// A master that is asked alone whether it leads.
+/// What the actor knows of a failover. The first two name a master that is asked alone whether it leads.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Hint {
     /// It has called. If it does not lead, all are asked.
     Call(SocketAddrV4),
     /// The link to it has broken. If it does not lead, the agent waits for a call.
     Retry(SocketAddrV4),
+    /// A call is likely until then. A poll during the election would bring the agent back before its turn.
+    Wait(Instant),
 }
 
 /// The actor's end of [`follow`].
@@ -53,29 +55,54 @@ pub(crate) struct Detection {
     pub(crate) hints: mpsc::Sender<Hint>,
 }
 
-/// Returns the last hint, and the leader if that was right. A later call takes over, because the first caller may have died.
-async fn verify(
-    mut hint: Hint,
+/// Returns the next leader's `host:port`, and whether it has called.
+async fn next_leader(
     changes: &mut LeaderChanges,
+    suspicions: &mut mpsc::Receiver<String>,
     hints: &mut mpsc::Receiver<Hint>,
-) -> (Hint, Option<String>) {
+) -> (String, bool) {
+    // The master that is being asked, and whether it has called.
+    let (mut asked, mut quiet_until) = (None, None);
     loop {
-        let (Hint::Call(master) | Hint::Retry(master)) = hint;
-        let next_call = async {
-            while let Some(next) = hints.recv().await {
-                match (hint, next) {
-                    (Hint::Call(_), Hint::Call(caller)) if caller == master => {}
-                    (_, Hint::Call(_)) => return Some(next),
-                    (_, Hint::Retry(_)) => {}
+        let step = async {
+            if let Some((master, has_called)) = asked {
+                match changes.follow_if_leading(master).await {
+                    Some(address) => return Some((address, has_called)),
+                    None if has_called => changes.suspect(),
+                    None => return None,
+                }
+            } else if let Some(until) = quiet_until
+                && timeout_at(until, suspicions.recv()).await.is_ok()
+            {
+                changes.suspect();
+            }
+            Some((changes.next(suspicions).await, false))
+        };
+        // Another caller takes over, because the first one may have died.
+        let news = async {
+            while let Some(hint) = hints.recv().await {
+                match (hint, asked) {
+                    (Hint::Call(caller), _) if asked != Some((caller, true)) => return Some(hint),
+                    (_, None) => return Some(hint),
+                    _ => {}
                 }
             }
             None
         };
-        hint = tokio::select! {
+        let hint = tokio::select! {
             biased;
-            leader = changes.follow_if_leading(master) => return (hint, leader),
-            Some(next) = next_call => next,
+            found = step => match found {
+                Some(found) => return found,
+                None => None,
+            },
+            Some(hint) = news => Some(hint),
         };
+        match hint {
+            Some(Hint::Call(master)) => asked = Some((master, true)),
+            Some(Hint::Retry(master)) => asked = Some((master, false)),
+            Some(Hint::Wait(until)) => quiet_until = Some(until),
+            None => asked = None,
+        }
     }
 }
 
@@ -89,18 +116,7 @@ pub(crate) async fn follow(
     let mut changes = finder.changes();
     let mut limit = GET_MASTER_TIMEOUT_MIN;
     loop {
-        let (address, has_called) = tokio::select! {
-            biased;
-            Some(hint) = hints.recv() => match verify(hint, &mut changes, &mut hints).await {
-                (hint, Some(address)) => (address, matches!(hint, Hint::Call(_))),
-                (Hint::Call(_), None) => {
-                    changes.suspect();
-                    continue;
-                }
-                (Hint::Retry(_), None) => continue,
-            },
-            address = changes.next(&mut suspicions) => (address, false),
-        };
+        let (address, has_called) = next_leader(&mut changes, &mut suspicions, &mut hints).await;
         let asked_at = Instant::now();
         match pid_of(&address, limit, &finder, &seams).await {
             Some(pid) => {

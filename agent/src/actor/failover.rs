@@ -72,6 +72,7 @@ impl Actor {
         // Only this link may have broken. If the leader has died, a whole fleet's attempts at once would slow down its exit.
         self.failover.retry_at = Some(now + share);
         self.failover.search_by(now + PATIENCE_MIN + share);
+        self.hint(Hint::Wait(now + PATIENCE_MIN + share));
     }
 
     /// Has the detector ask all masters who leads.
