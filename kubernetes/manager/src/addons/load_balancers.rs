@@ -20,6 +20,8 @@ use super::concise;
 use super::observe::cached;
 
 const FIELD_MANAGER: &str = "mesoraft-load-balancer";
+/// The `loadBalancerClass` of the copies in `grace.rs`.
+pub(super) const WITHDRAWN_CLASS: &str = "mesoraft/withdrawn";
 /// Kubernetes defines this condition of a Service.
 const CONDITION: &str = "LoadBalancerPortsError";
 /// Every node has rules for each address and port.
@@ -265,7 +267,6 @@ async fn serve(client: &Client, service: &Service, planner: &mut Planner<'_>, co
         return Ok(true);
     }
     let (ports, name) = (ports(service), full_name(service));
-    // A Service that loses all its addresses has been given other ports or another address.
     for address in &before.addresses - &outcome.addresses {
         if !outcome.addresses.is_empty() && planner.is_free(&address, &ports, &name) {
             match grace::hand_over(client, service, &address, copies).await {

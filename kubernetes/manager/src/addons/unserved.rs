@@ -9,6 +9,7 @@ use kube::{Client, Resource, ResourceExt};
 use kubernetes_api::Spec;
 
 use super::concise;
+use super::load_balancers::WITHDRAWN_CLASS;
 use super::observe::ADD_ON;
 
 /// Parts of the names of DaemonSets that enforce policies. The API has no other sign of that.
@@ -78,7 +79,8 @@ pub(crate) async fn unserved(client: &Client, spec: &Spec) -> Result<Vec<String>
         classes.iter().any(|it| Some(it.as_str()) == class)
     };
     let ingresses = find::<Ingress>(client, "", |it| !has_address(it) && !has_class(it)).await?;
-    let services = find::<Service>(client, "spec.type=LoadBalancer", |it| !has_address(it)).await?;
+    let is_waiting = |it: &DynamicObject| !has_address(it) && it.data["spec"]["loadBalancerClass"] != WITHDRAWN_CLASS;
+    let services = find::<Service>(client, "spec.type=LoadBalancer", is_waiting).await?;
     let balancer = match spec.has_addon(Spec::LOAD_BALANCER) {
         true => {
             "`kubectl describe service` names a conflict of its ports, or the class that needs a controller".to_owned()

@@ -11,16 +11,15 @@ use kube::api::{Api, DeleteParams, PostParams};
 use kube::{Client, Resource, ResourceExt};
 use kubernetes_api::NodesConfig;
 
-use super::{Outcome, Planner, concise, endpoints, ports, publish};
+use super::{Outcome, Planner, WITHDRAWN_CLASS, concise, endpoints, ports, publish};
 
-const CLASS: &str = "mesoraft/withdrawn";
 /// The address that a copy serves.
 const ADDRESS: &str = "mesoraft/address";
 /// A withdrawal waits at most this long for the copy's endpoints.
 const HANDOVER_SECONDS: i64 = 5;
 
 pub(super) fn is_copy(service: &Service) -> bool {
-    service.spec.as_ref().and_then(|it| it.load_balancer_class.as_deref()) == Some(CLASS)
+    service.spec.as_ref().and_then(|it| it.load_balancer_class.as_deref()) == Some(WITHDRAWN_CLASS)
 }
 
 fn age(copy: &Service) -> i64 {
@@ -37,7 +36,8 @@ pub(super) fn copy_of(service: &Service, address: &str) -> Option<Service> {
     let mut spec = service.spec.clone().filter(|it| it.selector.is_some())?;
     (spec.cluster_ip, spec.cluster_ips, spec.external_ips) = (None, None, None);
     (spec.load_balancer_ip, spec.health_check_node_port) = (None, None);
-    (spec.load_balancer_class, spec.allocate_load_balancer_node_ports) = (Some(CLASS.to_owned()), Some(false));
+    (spec.load_balancer_class, spec.allocate_load_balancer_node_ports) =
+        (Some(WITHDRAWN_CLASS.to_owned()), Some(false));
     spec.ports.iter_mut().flatten().for_each(|it| it.node_port = None);
     let metadata = ObjectMeta {
         name: Some(format!("withdrawn-{}-{}", address.replace('.', "-"), service.uid()?)),
