@@ -109,7 +109,11 @@ fn the_first_task_after_a_failover_runs_before_most_agents_are_back() {
     run_until(&mut sim, "a task runs", || seen.running_tasks.get() == 1);
 
     let before = seen.registrations();
-    let back = || (seen.registrations().iter().zip(&before)).filter(|(now, then)| now > then).count();
+    let back = || {
+        (seen.registrations().iter().zip(&before))
+            .filter(|(now, then)| now > then)
+            .count()
+    };
     sim.crash(host_at(&sim, &seen.leader.borrow()));
     run_until(&mut sim, "another task runs", || seen.running_tasks.get() == 2);
     assert!(back() < 100, "{} agents came first", back());

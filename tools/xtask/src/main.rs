@@ -35,7 +35,7 @@ usage: cargo xtask <command>
 
   test [--system] [--quick] [--shard=N] [--tidy] [NAME...]
                   install what the tests need and run all but the long ones; --system leaves out what `cargo test --workspace`
-                  runs, --quick selects the fixed set of CI, --shard one of eight shards (`commit`: that of HEAD), --tidy
+                  runs, --quick selects the fixed set of CI, --shard one of twelve shards (`commit`: that of HEAD), --tidy
                   adds the lints, NAME selects a test program such as leader_lost, or tests such as upgrade::previous
   test --rest     run what `cargo test --workspace` adds to `cargo test --no-default-features`
   lint [--scripts]

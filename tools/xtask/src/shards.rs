@@ -11,17 +11,11 @@ const FIXED: &[&str] = &[
     "upgrade::previous::",
 ];
 /// Each has to fit into one run of CI. They keep tests with the same [requirements](crate::requirements) together.
-const SHARDS: [&[&str]; 9] = [
+const SHARDS: [&[&str]; 12] = [
     // Every test that is not named elsewhere.
     &[""],
     &["availability::", "cluster::chaos::partial::", "endurance::"],
-    &[
-        "kubernetes_clusters::addons::",
-        "kubernetes_clusters::failures::",
-        "kubernetes_clusters::machines::",
-        "kubernetes_clusters::rejections::",
-        "kubernetes_clusters::second_year::",
-    ],
+    &["kubernetes_clusters::addons::", "kubernetes_clusters::rejections::"],
     &[
         "install::",
         "kubernetes::",
@@ -46,6 +40,9 @@ const SHARDS: [&[&str]; 9] = [
     ],
     &["histories::", "procedures::"],
     &["kubernetes_clusters::upkeep::"],
+    &["kubernetes_clusters::failures::", "kubernetes_clusters::machines::"],
+    &["kubernetes_clusters::second_year::"],
+    &["kubernetes_clusters::cold_start::", "kubernetes_clusters::installed::"],
 ];
 
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -121,8 +118,8 @@ mod tests {
 
     #[test]
     fn only_existing_shards_can_be_selected() {
-        assert_eq!(Vec::from_iter((9..18).map(Part::spread)), Part::all()[1..]);
+        assert_eq!(Vec::from_iter((12..24).map(Part::spread)), Part::all()[1..]);
         assert_eq!(Part::shard("7").unwrap(), Part::Shard(7));
-        assert!(["0", "10", ""].into_iter().all(|value| Part::shard(value).is_err()));
+        assert!(["0", "13", ""].into_iter().all(|value| Part::shard(value).is_err()));
     }
 }
