@@ -189,8 +189,6 @@ impl Agent {
             rebooted || identity.is_copy() && !book.live_processes().iter().any(|(_, it)| host.is_supervised(it));
         let (exited_sender, exited) = mpsc::channel(SIGNALS_MAX);
         let (leader_sender, leaders) = mpsc::channel(SIGNALS_MAX);
-        let (suspicion, suspicions) = mpsc::channel(SIGNALS_MAX);
-        let (hints, hinted) = mpsc::channel(SIGNALS_MAX);
         let links = Links::new(seams.clone(), own, exited_sender);
         let finder = LeaderFinder::new(&masters, seams.clone()).sharing_with(&links);
         let authentication = Authentication::new(&config, pid.clone()).map(|it| it.claiming(&seams, &info.hostname));
@@ -201,11 +199,7 @@ impl Agent {
             principals,
             seams: seams.clone(),
         };
-        let detection = detector::Detection {
-            finder,
-            suspicion,
-            hints,
-        };
+        let (detection, signs) = detector::Detection::new(finder, SIGNALS_MAX);
         let mut actor = Actor::new(
             config,
             seams.clone(),
@@ -225,7 +219,7 @@ impl Agent {
             actor.end_everything();
         }
         let saving = members::keep(&masters, actor.host().files(), &layout, inputs_sender.clone());
-        let following = detector::follow(detection, seams, (suspicions, hinted), leader_sender);
+        let following = detector::follow(detection, seams, signs, leader_sender);
         let detector = (!cleans_up).then(|| seams::spawn(select(Box::pin(following), saving).map(drop)));
         let inbox = Inbox {
             inputs,

@@ -55,6 +55,22 @@ pub(crate) struct Detection {
     pub(crate) hints: mpsc::Sender<Hint>,
 }
 
+/// The other end of a [`Detection`].
+type Signs = (mpsc::Receiver<String>, mpsc::Receiver<Hint>);
+
+impl Detection {
+    /// So many suspicions and hints may wait.
+    pub(crate) fn new(finder: LeaderFinder, capacity: usize) -> (Detection, Signs) {
+        let ((suspicion, suspicions), (hints, hinted)) = (mpsc::channel(capacity), mpsc::channel(capacity));
+        let detection = Detection {
+            finder,
+            suspicion,
+            hints,
+        };
+        (detection, (suspicions, hinted))
+    }
+}
+
 /// Returns the next leader's `host:port`, and whether it has called.
 async fn next_leader(
     changes: &mut LeaderChanges,
@@ -110,7 +126,7 @@ async fn next_leader(
 pub(crate) async fn follow(
     Detection { finder, suspicion, .. }: Detection,
     seams: Seams,
-    (mut suspicions, mut hints): (mpsc::Receiver<String>, mpsc::Receiver<Hint>),
+    (mut suspicions, mut hints): Signs,
     leaders: mpsc::Sender<Leader>,
 ) {
     let mut changes = finder.changes();
@@ -218,15 +234,10 @@ mod tests {
         simulation.client("host", async {
             let (seams, listen) = (sim_host::seams(1), "0.0.0.0:5050".parse()?);
             let _server = Server::start(seams.clone(), listen, Limits::default(), Arc::new(DistantLeader)).await?;
-            let ((suspicion, suspicions), (found, mut leaders)) = (mpsc::channel(1), mpsc::channel(1));
+            let (found, mut leaders) = mpsc::channel(1);
             let finder = LeaderFinder::new(&"host:5050".parse()?, seams.clone()).for_links(1);
-            let (hints, hinted) = mpsc::channel(1);
-            let detection = Detection {
-                finder,
-                suspicion,
-                hints,
-            };
-            tokio::spawn(follow(detection, seams, (suspicions, hinted), found));
+            let (detection, signs) = Detection::new(finder, 1);
+            tokio::spawn(follow(detection, seams, signs, found));
             assert_eq!(leaders.recv().await.unwrap().pid.to_string(), "master@10.0.0.1:5050");
             Ok(())
         });

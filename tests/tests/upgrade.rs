@@ -19,7 +19,7 @@ use serde_json::{Value, json};
 /// Chooses the release that a program pretends to be.
 const RELEASE: &str = "MESORAFT_PRETENDED_RELEASE";
 /// The cluster version of this release.
-const SUPPORTED: u64 = 21;
+const SUPPORTED: u64 = 22;
 
 fn raft_status(cluster: &Cluster, index: usize) -> Result<Value> {
     http::get(cluster.port(index), "/raft/status", http::TIMEOUT)?.json()

@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use libprocess::Message;
+use libprocess::{Message, Upid};
 use master_common::claim;
 use proto::internal::{
     AcknowledgeOperationStatusMessage, ApplyOperationMessage, CheckpointResourcesMessage, CountedPingSlaveMessage,
@@ -176,7 +176,13 @@ impl Actor {
         let Some(ping) = decode::<CountedPingSlaveMessage>(message) else {
             return;
         };
-        if let Some(from) = &message.from {
+        // A pong to a new leader's call would need a connection of its own. The report follows anyway.
+        let is_leader = |from: &&Upid| self.leader.as_ref().is_some_and(|it| it.pid.address == from.address);
+        if let Some(from) = message
+            .from
+            .as_ref()
+            .filter(|it| ping.connected || is_leader(it) || is_prober(it))
+        {
             self.send(from, messages::PONG, self.condition());
         }
         if self.is_registered && !message.from.as_ref().is_some_and(is_prober) && !self.is_from_stranger(message) {

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use master_core::ids::AgentId;
 use master_core::registry::Agent;
+use master_core::resources::Resources;
 use xxhash_rust::xxh3::xxh3_64;
 
 /// Alternates between the emptiest agents and those with free reservations, of one role after another. So the first offers
@@ -16,8 +17,11 @@ pub(super) fn by_usefulness<'a>(agents: impl Iterator<Item = &'a Agent>) -> Vec<
     let (mut counts, mut reserved, mut others) = (BTreeMap::<String, usize>::new(), Vec::new(), Vec::new());
     for (_, _, agent) in agents {
         let has_reservations = agent.total.iter().any(|it| it.kind().reservation_role().is_some());
-        let free = has_reservations.then(|| agent.free()).unwrap_or_default();
-        let roles = free.iter().filter_map(|it| it.kind().reservation_role());
+        let free = has_reservations.then(|| agent.free());
+        let roles = free
+            .iter()
+            .flat_map(Resources::iter)
+            .filter_map(|it| it.kind().reservation_role());
         match roles.min_by_key(|role| counts.get(*role)) {
             Some(role) => {
                 let count = counts.entry(role.to_owned()).or_default();
