@@ -211,8 +211,8 @@ async fn who_follows_leaderships_hears_of_each_one_and_never_goes_back() {
     second.set_leads(Leads::Itself);
     let early = timeout(Duration::from_millis(300), leaderships.next(&mut suspicions));
     assert!(early.await.is_err(), "it led before the one that is known");
+    // The suspicion has outlasted the cancelled call.
     set_term(7);
-    suspicion.send(first.address()).await.unwrap();
     assert_eq!(leaderships.next(&mut suspicions).await, second.address());
     assert_eq!(leaderships.term(), Some(7));
     // Restored from a backup.
