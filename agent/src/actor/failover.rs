@@ -95,7 +95,7 @@ impl Actor {
             return;
         };
         let (caller, now) = (caller.address, Instant::now());
-        // The registration that is under way has crossed its leader's call.
+        // The registration in progress has crossed its leader's call.
         if self.is_from_stranger(ping) || (!self.is_registered && caller == leader.pid.address) {
             return;
         }

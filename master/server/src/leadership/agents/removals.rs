@@ -28,8 +28,8 @@ const PROBE_TIME: Duration = Duration::from_secs(10);
 
 impl RemovalHandler<'_> {
     /// Agents of the registry that have not come back to this leadership in time: silent ones within the ping timeout, and
-    /// others within the reregistration timeout. If they are more than the limit none is given up, where a Mesos master ends:
-    /// whoever led next would find the same.
+    /// others within the reregistration timeout. If they exceed the limit, none is marked unreachable. A Mesos master exits
+    /// then, but the next leader would find the same.
     pub(crate) fn recovered_agents_due(&mut self, now: Instant) {
         let is_missing = |agent_id: &&AgentId| !self.agents.contains(agent_id);
         let ids = || self.registry.agents().map(|agent| &agent.id);
