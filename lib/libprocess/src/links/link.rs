@@ -13,6 +13,7 @@ use std::time::Duration;
 use bytes::{Buf, BytesMut};
 use seams::BoxStream;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt, ReadBuf};
+use tokio::sync::watch;
 use tokio::time::{Instant, Sleep};
 use tracing::{debug, info, warn};
 
@@ -25,8 +26,24 @@ const SCRATCH_BYTES: usize = 4 * 1024;
 /// Longest time to send what is queued when a link is given up.
 const FAREWELL_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Runs one link to its end and reports it.
-pub(super) async fn run(shared: Arc<Shared>, address: SocketAddrV4, generation: u64, queue: Arc<Queue>) {
+/// Longest wait for an open connection that a temporary one has borrowed. Its peer may have stopped reading.
+const BORROWED_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Runs one link to its end and reports it. `borrowed` closes when a temporary connection has parked what the link can use.
+pub(super) async fn run(
+    shared: Arc<Shared>,
+    address: SocketAddrV4,
+    generation: u64,
+    queue: Arc<Queue>,
+    borrowed: Option<watch::Receiver<()>>,
+) {
+    if let Some(mut borrowed) = borrowed
+        && tokio::time::timeout(BORROWED_TIMEOUT, borrowed.changed())
+            .await
+            .is_err()
+    {
+        debug!(%address, "a temporary connection is still sending, so the link opens another");
+    }
     match drive(&shared, address, &queue).await {
         Ok(()) => debug!(%address, generation, "link closed"),
         Err(error) => {

@@ -22,7 +22,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use seams::RecurringBy;
 use seams::Seams;
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::{mpsc, oneshot, watch};
 use tracing::{debug, warn};
 
 use self::parked::Parked;
@@ -94,7 +94,7 @@ struct Shared {
 #[derive(Debug, Default)]
 struct Table {
     links: BTreeMap<SocketAddrV4, Link>,
-    temporaries: BTreeMap<Destination, Arc<Queue>>,
+    temporaries: BTreeMap<Destination, Temporary>,
     expected_peers: usize,
     generations: u64,
     /// Generations that have timed out.
@@ -107,6 +107,13 @@ struct Table {
 struct Link {
     generation: u64,
     queue: Arc<Queue>,
+}
+
+#[derive(Debug)]
+struct Temporary {
+    queue: Arc<Queue>,
+    /// Present if it uses a TLS connection that was already open. It is dropped once that connection is parked.
+    borrowing: Option<watch::Sender<()>>,
 }
 
 impl Links {
@@ -149,14 +156,16 @@ impl Links {
                 let queue = Arc::new(Queue::new(QUEUE_BYTES_MAX));
                 // After a partition, an earlier attempt to connect can succeed seconds after this one. Its messages would arrive
                 // behind newer ones.
-                if let Some(waiting) = table.temporaries.get(&Destination::at(address)) {
-                    queue.push(|out| *out = waiting.take());
+                let temporary = table.temporaries.get(&Destination::at(address));
+                if let Some(waiting) = temporary {
+                    queue.push(|out| *out = waiting.queue.take());
                 }
+                let borrowed = temporary.and_then(|it| Some(it.borrowing.as_ref()?.subscribe()));
                 entry.insert(Link {
                     generation,
                     queue: queue.clone(),
                 });
-                seams::spawn(link::run(shared.clone(), address, generation, queue));
+                seams::spawn(link::run(shared.clone(), address, generation, queue, borrowed));
                 generation
             }
         }
@@ -181,7 +190,9 @@ impl Links {
     /// Whether a TLS connection to `address` is open that a new link would use.
     pub fn has_verified_connection(&self, address: SocketAddrV4) -> bool {
         let shared = &self.owner.shared;
-        shared.seams.network.has_spare(&address.to_string()) || shared.parked.has(address)
+        let table = shared.table();
+        let temporary = table.temporaries.get(&Destination::at(address));
+        temporary.is_some_and(|it| it.borrowing.is_some()) || shared.has_idle_connection(address)
     }
 
     /// Yields the error if the next attempt to connect to `address` fails. It is closed if that succeeds, if there is a link
@@ -231,7 +242,7 @@ impl Links {
             table.temporaries.len(),
             TEMPORARIES_MAX.saturating_add(table.expected_peers),
         );
-        let queue = match table.temporaries.entry(Destination::of(to)) {
+        let temporary = match table.temporaries.entry(Destination::of(to)) {
             Entry::Occupied(entry) => entry.into_mut(),
             Entry::Vacant(_) if count >= limit => {
                 warn!(%to, name, limit, "dropping a message: too many temporary connections");
@@ -239,12 +250,16 @@ impl Links {
             }
             Entry::Vacant(entry) => {
                 let queue = Arc::new(Queue::new(QUEUE_BYTES_MAX));
+                let borrowing = shared.has_idle_connection(to.address).then(watch::Sender::default);
                 seams::spawn(temporary::run(shared.clone(), entry.key().clone(), queue.clone()));
-                entry.insert(queue)
+                entry.insert(Temporary { queue, borrowing })
             }
         };
         // Under the table's lock: a temporary connection retires under it, once its queue is empty.
-        if !queue.push(|out| encode_with_token(&from, to, name, &body, token, out)) {
+        if !temporary
+            .queue
+            .push(|out| encode_with_token(&from, to, name, &body, token, out))
+        {
             warn!(%to, name, limit = QUEUE_BYTES_MAX, "dropping the messages to a peer that reads too slowly");
         }
     }
@@ -262,6 +277,10 @@ impl Shared {
     fn table(&self) -> MutexGuard<'_, Table> {
         // The table is consistent between any two statements, so a panic elsewhere does not spoil it.
         self.table.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn has_idle_connection(&self, address: SocketAddrV4) -> bool {
+        self.seams.network.has_spare(&address.to_string()) || self.parked.has(address)
     }
 
     /// Removes a link that has ended; true if it still was the present one, and so is to be reported.
