@@ -138,7 +138,8 @@ impl State {
 
     /// [`State::accept`] has to follow.
     pub(super) fn pod_task(&mut self, Claim { uid, place, wish }: &Claim) -> Option<TaskInfo> {
-        let pod = self.pods.get(uid).filter(|_| self.offers.suffice(place, wish))?;
+        let is_offered = |pod: &&Facts| self.offers.suffice(place, &self.with_spare(pod, place, wish.clone()));
+        let pod = self.pods.get(uid).filter(is_offered)?;
         let is_whole = *wish == self.wish(pod, &place.0);
         let share = Share {
             pod: pod.static_uid.as_ref().unwrap_or(uid).clone(),

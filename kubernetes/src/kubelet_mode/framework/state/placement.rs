@@ -314,7 +314,8 @@ impl State {
         let pool = claimed
             .get(&place)
             .or_else(|| Some(&self.offers.rooms.get(&place)?.pool));
-        pool.unwrap_or(&Pool::default()).lacks(&rest)
+        pool.unwrap_or(&Pool::default())
+            .lacks(&self.with_spare(pod, &place, rest))
     }
 
     fn fits(&self, pod: &Facts, node: &str, claimed: &BTreeMap<Place, Pool>) -> bool {

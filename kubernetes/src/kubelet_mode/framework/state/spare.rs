@@ -6,8 +6,9 @@
 use proto::v1::TaskInfo;
 
 use super::offers::Place;
-use super::vacancies::{Heir, Vacancy};
+use super::vacancies::Heir;
 use super::{Action, RETRY, State};
+use crate::kubelet_mode::framework::pod::Facts;
 use crate::kubelet_mode::framework::tasks::Size;
 use crate::kubelet_mode::node::protocol::Order;
 use crate::pod::demand::Wish;
@@ -58,6 +59,21 @@ impl State {
         (size != Size::default()).then_some(size)
     }
 
+    /// What has to be offered for a wish. Other pods leave what the room lacks, or they would get the rest of a room that a
+    /// system pod has divided. A pod that already runs, or has inherited the resources, comes first.
+    pub(super) fn with_spare(&self, pod: &Facts, place: &Place, mut wish: Wish) -> Wish {
+        let has_inherited = self.exchanges.get(place).is_some_and(|it| it.uid == pod.id.uid);
+        if pod.priority < SYSTEM_PRIORITY && pod.node.is_none() && !has_inherited && place.1 == self.default_role() {
+            let (lack, amounts) = (self.spare_lack(&place.0).demand(), &mut wish.amounts);
+            for (amount, lack) in [(&mut amounts.cpus, lack.cpus), (&mut amounts.mem, lack.mem)] {
+                if *amount > 0.0 {
+                    *amount += lack;
+                }
+            }
+        }
+        wish
+    }
+
     /// For [`State::accept`].
     pub(super) fn spare_task(&mut self, place: &Place) -> Option<TaskInfo> {
         let (key, size) = (format!("{KEY_PREFIX}{:x}", self.nonce), self.offered_spare(place)?);
@@ -68,22 +84,6 @@ impl State {
         let task = self.placeholder(&key, "room for system pods".to_owned(), place, &wish)?;
         self.keep_vacancy(&key, &place.0, size, Heir::System);
         Some(task)
-    }
-
-    /// Files a vacancy for a task that no pod has had.
-    pub(super) fn keep_vacancy(&mut self, key: &str, agent: &str, size: Size, heir: Heir) -> &mut Vacancy {
-        let vacancy = Vacancy {
-            holds: Wish {
-                amounts: size.demand(),
-                ..Wish::default()
-            },
-            role: self.default_role().to_owned(),
-            heir,
-            since: self.now,
-            kept_until: None,
-        };
-        let here = self.vacancies.entry(agent.to_owned()).or_default();
-        here.entry(key.to_owned()).or_insert(vacancy)
     }
 
     pub(super) fn audit_spares(&mut self) {

@@ -14,6 +14,7 @@ use super::offers::Place;
 use super::spare::SYSTEM_PRIORITY;
 use super::{Action, RETRY, State};
 use crate::kubelet_mode::framework::pod::Facts;
+use crate::kubelet_mode::framework::tasks::Size;
 use crate::kubelet_mode::node::protocol::Order;
 use crate::pod::demand::Wish;
 
@@ -77,6 +78,22 @@ impl State {
             since: self.now,
             kept_until: None,
         }
+    }
+
+    /// Files a vacancy for a task that no pod has had.
+    pub(super) fn keep_vacancy(&mut self, key: &str, agent: &str, size: Size, heir: Heir) -> &mut Vacancy {
+        let vacancy = Vacancy {
+            holds: Wish {
+                amounts: size.demand(),
+                ..Wish::default()
+            },
+            role: self.default_role().to_owned(),
+            heir,
+            since: self.now,
+            kept_until: None,
+        };
+        let here = self.vacancies.entry(agent.to_owned()).or_default();
+        here.entry(key.to_owned()).or_insert(vacancy)
     }
 
     /// `former` is the last known state of a pod that has just changed or gone.

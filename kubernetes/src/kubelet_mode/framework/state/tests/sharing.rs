@@ -207,12 +207,12 @@ fn system_pods_start_and_are_replaced_beside_a_framework_that_takes_everything()
 
     world.store(pod("ordinary", 50, SYSTEM_PRIORITY - 1));
     for uid in ["dns", "metrics"] {
-        world.store(pod(uid, 135, SYSTEM_PRIORITY));
+        world.store(pod(uid, 100, SYSTEM_PRIORITY));
     }
     world.schedule();
     assert_eq!(
         ["ordinary", "dns", "metrics"].map(|uid| world.megabytes(uid)),
-        [0, 135, 135]
+        [0, 100, 100]
     );
     for uid in ["ordinary", "dns", "metrics"] {
         world.delete(uid);
