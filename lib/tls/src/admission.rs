@@ -44,7 +44,8 @@ impl ClientKind {
     }
 }
 
-/// Handshakes of agents that have begun and are not finished. Each holds tens of kilobytes, and a fleet would begin all at once.
+/// Handshakes of agents, ours or Apache's, that have begun and are not finished. A fleet would begin all at once, and take
+/// every place of the listener, so that `status` would wait in the kernel's queue. Each also holds tens of kilobytes.
 const UNFINISHED_MAX: NonZeroUsize = NonZeroUsize::new(256).expect("it is not zero");
 /// After this, one no longer counts, so that clients which stall hold up nobody for long.
 pub(crate) const UNFINISHED_TIME: Duration = Duration::from_secs(1);
@@ -52,7 +53,7 @@ pub(crate) const UNFINISHED_TIME: Duration = Duration::from_secs(1);
 /// Those of one port.
 #[derive(Debug)]
 pub(crate) struct Admissions {
-    /// Agents pass this one first.
+    /// All but HTTP clients pass this one first.
     pub(crate) unfinished: Arc<Admission>,
     pub(crate) first_step: Arc<Admission>,
     /// In place of `first_step` for HTTP clients, which have one thread of their own.

@@ -272,11 +272,10 @@ async fn secure(
         let admitted = async {
             match kind {
                 ClientKind::Http => (None, admission.http.acquire(kind).await),
-                ClientKind::Agent => (
+                ClientKind::Agent | ClientKind::Other => (
                     admission.unfinished.acquire(kind).await,
                     admission.first_step.acquire(kind).await,
                 ),
-                ClientKind::Other => (None, admission.first_step.acquire(kind).await),
             }
         };
         (unfinished, permit) = tokio::select! {
