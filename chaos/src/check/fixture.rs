@@ -55,6 +55,10 @@ impl Story {
         self
     }
 
+    pub(crate) fn wait(&mut self, time: Micros) {
+        self.now += time;
+    }
+
     fn tick(&mut self) -> Micros {
         self.now += 1;
         self.now

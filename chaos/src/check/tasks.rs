@@ -7,6 +7,7 @@ use std::ops::Range;
 use super::facts::{At, Facts};
 use crate::history::note::Note;
 use crate::history::{Call, Micros, Operation, Sight};
+use crate::workload::sights::FAILOVER_TIMEOUT_SECONDS;
 
 /// Framework id and task id.
 pub(super) type TaskKey<'a> = (&'a str, &'a str);
@@ -170,8 +171,8 @@ pub(super) fn statements<'a>(facts: &Facts<'a>) -> impl Iterator<Item = Statemen
     }))
 }
 
-/// Frameworks that ended, or may have, each with the earliest time at which it can have: torn down, removed, or rejected
-/// without coming back.
+/// Frameworks that ended, or may have, each with the earliest time at which it can have: its teardown was called, or its
+/// failover timeout had passed since it last heard from a master. The masters' word alone would excuse a wrong removal.
 pub(super) fn ended_frameworks<'a>(facts: &Facts<'a>) -> BTreeMap<&'a str, Micros> {
     let mut ended = BTreeMap::new();
     for call in &facts.calls {
@@ -182,7 +183,7 @@ pub(super) fn ended_frameworks<'a>(facts: &Facts<'a>) -> BTreeMap<&'a str, Micro
             *known = call.is.called.min(*known);
         }
     }
-    let (mut subscribed, mut rejected, mut removed) = (BTreeMap::new(), BTreeSet::new(), BTreeSet::new());
+    let (mut heard, mut rejected, mut removed) = (BTreeMap::new(), BTreeSet::new(), BTreeSet::new());
     for (_, seen, sight) in facts.sights() {
         match sight {
             Sight::StreamEvent { event, subject, .. } if event == "FRAMEWORK_REMOVED" => {
@@ -193,14 +194,19 @@ pub(super) fn ended_frameworks<'a>(facts: &Facts<'a>) -> BTreeMap<&'a str, Micro
             }
             Sight::Subscribed { framework, .. } => {
                 rejected.remove(framework.as_str());
-                subscribed.insert(framework.as_str(), seen.at);
+                heard.insert(framework.as_str(), seen.at);
+            }
+            Sight::Offered { framework, .. } | Sight::Updated { framework, .. } => {
+                heard.insert(framework.as_str(), seen.at);
             }
             _ => {}
         }
     }
     for framework in removed.union(&rejected) {
-        let since = subscribed.get(framework).copied().unwrap_or(0);
-        ended.entry(framework).or_insert(since);
+        let expiry = heard.get(framework).copied().unwrap_or(0) + Micros::from(FAILOVER_TIMEOUT_SECONDS) * 1_000_000;
+        if expiry <= facts.end {
+            ended.entry(framework).or_insert(expiry);
+        }
     }
     ended
 }

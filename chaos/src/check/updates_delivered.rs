@@ -207,4 +207,19 @@ mod tests {
         teardown(&mut late);
         assert_eq!(violated(&late.judge(&RULE)).len(), 1);
     }
+
+    #[test]
+    fn a_removal_excuses_nothing_before_the_failover_timeout() {
+        let judge = |seconds: Micros| {
+            let (mut story, _) = seen();
+            let other = story.report("a", "t2", "TASK_RUNNING", "u2");
+            story.saw("s", Sight::Disconnected { framework: "f".into() });
+            story.wait(seconds * 1_000_000);
+            story.event(9, "FRAMEWORK_REMOVED", "f", "");
+            story.ok(other, "");
+            story.judge(&RULE)
+        };
+        assert_eq!(violated(&judge(3_500)).len(), 1);
+        held(&judge(3_600), 1);
+    }
 }

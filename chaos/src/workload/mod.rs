@@ -18,7 +18,7 @@ mod registers;
 mod reservations;
 mod roles_on_agents;
 mod scribe;
-mod sights;
+pub(crate) mod sights;
 mod tasks;
 #[cfg(test)]
 mod tests;

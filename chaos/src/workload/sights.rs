@@ -8,7 +8,7 @@ use crate::history::Sight;
 /// The role of all frameworks; quota and weights are tried on roles that nobody uses.
 pub(crate) const ROLE: &str = "*";
 /// The frameworks outlive every fault.
-const FAILOVER_TIMEOUT_SECONDS: f64 = 3600.0;
+pub(crate) const FAILOVER_TIMEOUT_SECONDS: u32 = 3600;
 
 /// Hexadecimal digits.
 pub(crate) fn hex(bytes: &[u8]) -> String {
@@ -39,5 +39,5 @@ pub(crate) fn updated(framework: &str, status: &TaskStatus) -> Sight {
 
 /// A framework that survives failovers and partitions.
 pub(crate) fn framework_info(name: &str) -> FrameworkInfo {
-    command_framework::durable_framework(name, ROLE, FAILOVER_TIMEOUT_SECONDS)
+    command_framework::durable_framework(name, ROLE, FAILOVER_TIMEOUT_SECONDS.into())
 }
