@@ -4,6 +4,7 @@ use std::cell::{Cell, RefCell};
 use std::net::{IpAddr, Ipv4Addr};
 use std::path::Path;
 use std::rc::Rc;
+use std::time::Duration;
 
 use agent::AgentConfig;
 use agent::simulated::Machine;
@@ -15,6 +16,8 @@ use sim_host::seams;
 use crate::three_masters_on_a_simulated_network::{addresses, host_at, run_until, simulation};
 
 const AGENTS: u16 = 400;
+/// No agent searches for the leader by itself before this.
+const UNCALLED_AFTER: Duration = Duration::from_secs(1);
 const WORK_DIR: &str = "/agent";
 
 #[derive(Default)]
@@ -115,7 +118,13 @@ fn the_first_task_after_a_failover_runs_before_most_agents_are_back() {
             .count()
     };
     sim.crash(host_at(&sim, &seen.leader.borrow()));
+    let crashed_at = sim.elapsed();
     run_until(&mut sim, "another task runs", || seen.running_tasks.get() == 2);
     assert!(back() < 100, "{} agents came first", back());
     run_until(&mut sim, "all are back", || back() == usize::from(AGENTS));
+    let waited = sim.elapsed() - crashed_at;
+    assert!(
+        waited < UNCALLED_AFTER,
+        "after {waited:?}, they have come without a call"
+    );
 }
