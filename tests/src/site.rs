@@ -95,7 +95,7 @@ impl Site {
         let output = fs::read_to_string(self.path(".output"))?;
         let trace = fs::read_to_string(self.path(".trace"))?;
         // The cause comes first, in case the output is truncated.
-        let cause = Vec::from_iter(trace.lines().skip(trace.lines().count().saturating_sub(5))).join("\n");
+        let cause = Vec::from_iter(trace.lines().rev().take(5)).join("\nafter ");
         ensure!(status.success(), "{cause}\n\n{}\n{output}\n{trace}", self.logs()?);
         Ok(output.trim().to_owned())
     }
