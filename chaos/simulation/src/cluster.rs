@@ -3,13 +3,14 @@
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
 use std::future::poll_fn;
+use std::path::PathBuf;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Result;
 use client::MasterList;
-use master_server::{DetectionConfig, Master, MasterConfig, RelaySettings, StoreSettings};
+use master_server::{DetectionConfig, Master, MasterConfig, Protection, RelaySettings, SecretsKeys, StoreSettings};
 use proto::v1::DomainInfo;
 use proto::v1::domain_info::FaultDomain;
 use replicated_log::{MemoryStore, Repair, Status};
@@ -199,6 +200,16 @@ impl Machine {
     }
 }
 
+/// A file that masters and agents read if they [use tickets](Plan::has_tickets).
+pub(crate) fn secret(name: &str) -> PathBuf {
+    [env!("CARGO_MANIFEST_DIR"), "secrets", name].iter().collect()
+}
+
+/// With them, masters also encrypt their backups.
+pub(crate) fn secrets_keys() -> Result<SecretsKeys, String> {
+    SecretsKeys::read(&secret("key"))
+}
+
 /// The flags that all masters share.
 fn shared_config(plan: &Plan) -> Result<MasterConfig> {
     let mut config = MasterConfig {
@@ -215,6 +226,12 @@ fn shared_config(plan: &Plan) -> Result<MasterConfig> {
     }
     if config.store.is_some() || matches!(plan.real_agents, RealAgents::Canary(_)) {
         config.detection = Some(DetectionConfig::at(ZK_PORT, "/mesos".parse()?));
+    }
+    if plan.has_tickets {
+        config.credentials = Some(secret("credentials"));
+        config.secrets_keys = secrets_keys().map_err(anyhow::Error::msg)?;
+        // Masters issue tickets only if they believe that their network is encrypted.
+        config.encryption.api = Protection::Required;
     }
     if let Some(timers) = plan.timers {
         [

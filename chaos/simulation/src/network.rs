@@ -5,6 +5,7 @@
 //!
 //! Must never know what the bytes mean.
 
+mod echo;
 mod firewall;
 mod listener;
 mod seam;
@@ -64,6 +65,8 @@ struct State {
     /// The port whose connections are kept to be said again, while that is asked for.
     recorded_port: Option<u16>,
     recordings: Vec<Recording>,
+    /// See [`Net::use_tickets`].
+    has_tickets: bool,
     counters: Counters,
     trace: Trace,
     /// Of a packet without faults, in microseconds.
@@ -150,6 +153,7 @@ impl Net {
             next_end: 0,
             recorded_port: None,
             recordings: Vec::new(),
+            has_tickets: false,
             counters,
             trace,
             latency_max,
@@ -246,6 +250,11 @@ impl Net {
     /// Resets every connection between hosts for which `which` holds; returns how many ends there were.
     pub(crate) fn reset(&self, which: impl Fn(HostId, HostId) -> bool) -> usize {
         self.state().wake(true, |end| which(end.me, end.peer))
+    }
+
+    /// From now on, a host has a spare connection to each host that it reaches, and calls and tickets are [repeated](echo).
+    pub(crate) fn use_tickets(&self) {
+        self.state().has_tickets = true;
     }
 
     /// Keeps what is said on connections opened from now on to `port`, until it is taken.

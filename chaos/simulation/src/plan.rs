@@ -37,6 +37,8 @@ const ZK_WORKLOAD_PERCENT: usize = 60;
 /// Seeds of a hundred whose cluster takes over the state of another one, and whose tasks die when their agent is away.
 const IMPORTS_PERCENT: usize = 10;
 const WITHOUT_CHECKPOINT_PERCENT: usize = 10;
+/// Seeds of a hundred with real agents in which those authenticate.
+const TICKETS_PERCENT: usize = 60;
 
 /// Seeds of a hundred that have explicit Raft timers, and which ones.
 const EXPLICIT_TIMERS_PERCENT: usize = 10;
@@ -83,6 +85,8 @@ pub(crate) struct Plan {
     pub(crate) zk_workloads: Vec<Workload>,
     /// Whether the cluster begins with the state of another one.
     pub(crate) imports: bool,
+    /// Whether the real agents authenticate, and return to the next leader with a ticket.
+    pub(crate) has_tickets: bool,
     /// Whether tasks survive that their agent is away.
     pub(crate) checkpoint: bool,
     /// Length of the phase with faults, milliseconds.
@@ -127,6 +131,7 @@ impl Plan {
             workloads: Vec::new(),
             zk_workloads: Vec::new(),
             imports: false,
+            has_tickets: count > 0 && random::stream(seed, "tickets").percent(TICKETS_PERCENT),
             checkpoint: !random.percent(WITHOUT_CHECKPOINT_PERCENT),
             fault_phase: 0,
             faults: Vec::new(),

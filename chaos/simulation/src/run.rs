@@ -137,6 +137,9 @@ impl Run {
             counters.clone(),
             trace.clone(),
         );
+        if plan.has_tickets {
+            net.use_tickets();
+        }
         let host_seams = |host, purpose: &str| seams(&net, host, &Arc::default(), random(purpose));
         let mut scheduler = Scheduler::new(net.clone(), random("scheduler"));
         scheduler.start(hosts.observer, CLIENT_SLEEP_MAX)?;
@@ -149,8 +152,11 @@ impl Run {
         let mut agents = Vec::new();
         for host in hosts.agents.clone() {
             let (name, masters) = (net.name(host), plan.configured_masters().map(http_address).collect());
-            let (machine, processes) =
+            let (mut machine, processes) =
                 AgentMachine::new(host, name.clone(), address_of(host), masters, host_seams(host, &name));
+            if plan.has_tickets {
+                machine.credential = Some(credentials::Credential::read(&crate::cluster::secret("credentials"))?);
+            }
             let purpose = format!("processes/{name}");
             let running =
                 machine

@@ -117,16 +117,16 @@ impl Backups {
         let prefix = format!("simulated-backup-{}-", std::process::id());
         let mut file = tempfile::NamedTempFile::with_prefix(prefix).map_err(harness)?;
         file.write_all(&content).map_err(harness)?;
-        let state =
-            InitialState::read_in_parts(file.path(), &Default::default(), content.len() / PARTS).map_err(|error| {
-                // The name differs between two runs of a seed.
-                let error = error
-                    .to_string()
-                    .replace(&*file.path().to_string_lossy(), "of the backup");
-                self.defects
-                    .send_modify(|all| all.push((began..=now_micros(), error.clone())));
-                FleetError::Refused(error)
-            })?;
+        let keys = crate::cluster::secrets_keys().map_err(FleetError::Harness)?;
+        let state = InitialState::read_in_parts(file.path(), &keys, content.len() / PARTS).map_err(|error| {
+            // The name differs between two runs of a seed.
+            let error = error
+                .to_string()
+                .replace(&*file.path().to_string_lossy(), "of the backup");
+            self.defects
+                .send_modify(|all| all.push((began..=now_micros(), error.clone())));
+            FleetError::Refused(error)
+        })?;
         self.last.send_replace(Some((Arc::new(state), began)));
         Ok(())
     }

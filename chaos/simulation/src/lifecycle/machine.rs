@@ -8,6 +8,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use agent::simulated::{self, Process, Sandbox};
 use agent::{AgentConfig, AgentError, ReconfigurationPolicy};
 use chaos::lifecycle::{Script, TASK_VARIABLE, TOKEN_FILE, VOLUME_PATH, WRONG_TOKEN, resources_flag, run_executor};
+use credentials::Credential;
 use seams::Seams;
 use tokio::sync::{Notify, mpsc};
 use tokio::time::sleep;
@@ -59,6 +60,7 @@ pub(crate) struct AgentMachine {
     pub(super) name: String,
     pub(super) address: Ipv4Addr,
     pub(crate) simulated: simulated::Machine,
+    pub(crate) credential: Option<Credential>,
     masters: Vec<String>,
     seams: Seams,
     state: Arc<Mutex<State>>,
@@ -88,6 +90,7 @@ impl AgentMachine {
             name,
             address,
             simulated,
+            credential: None,
             masters,
             seams,
             state: Arc::new(Mutex::new(state)),
@@ -109,6 +112,7 @@ impl AgentMachine {
         }
         // The result would depend on who runs the simulation.
         config.switch_user = false;
+        config.credential.clone_from(&self.credential);
         config
     }
 

@@ -36,9 +36,9 @@ pub(crate) fn seams(net: &Net, me: HostId, clock: &Arc<WallClock>, random: Rando
 }
 
 #[derive(Debug)]
-struct HostNetwork {
-    net: Net,
-    me: HostId,
+pub(super) struct HostNetwork {
+    pub(super) net: Net,
+    pub(super) me: HostId,
 }
 
 impl HostNetwork {
@@ -81,6 +81,12 @@ impl HostNetwork {
 impl Network for HostNetwork {
     fn lacks_descriptors(&self) -> bool {
         self.net.state().suffers(self.me, FaultKind::Descriptors)
+    }
+
+    fn has_spare(&self, address: &str) -> bool {
+        let host = |address: SocketAddr| self.net.hosts().find(|host| address.ip() == address_of(*host));
+        let (peer, state) = (address.parse().ok().and_then(host), self.net.state());
+        state.has_tickets && peer.is_some_and(|peer| !state.is_shut(self.me, peer))
     }
 
     fn listen(&self, address: SocketAddr) -> BoxFuture<'_, io::Result<Box<dyn Listener>>> {

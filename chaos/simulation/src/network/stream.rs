@@ -31,7 +31,7 @@ impl End {
 }
 
 impl State {
-    fn end(&mut self, id: u64) -> &mut End {
+    pub(super) fn end(&mut self, id: u64) -> &mut End {
         self.ends.get_mut(&id).expect("an end lives as long as its stream")
     }
 
@@ -128,6 +128,7 @@ impl AsyncWrite for Wire {
         state.trace.numbers(now, "sent", &[id, length as u64, xxh3_64(&bytes)]);
         state.record(id, &bytes);
         state.sent(id, length);
+        state.echo(&self.net, id, &bytes);
         match (unread, reset_at) {
             (None, None) => state.send(id, Packet::Reset),
             _ => state.send(id ^ 1, Packet::Data(Bytes::from(bytes))),

@@ -21,7 +21,7 @@ use credentials::cram_md5::Proof;
 use credentials::sessions::{Sessions, Standing};
 use credentials::{BasicVerifier, Credential, Credentials, CredentialsError, basic_principal};
 use libprocess::{HttpRequest, HttpResponse, Upid};
-use seams::Seams;
+use seams::{Blocking, Seams};
 use tokio::time::Instant;
 
 pub(crate) use realm::Realm;
@@ -98,7 +98,7 @@ impl Authentication {
     ) -> Result<Arc<Self>, CredentialsError> {
         let authentication = Arc::new(Authentication::new(config, published, seams)?);
         if let Some(file) = &config.credentials {
-            seams::spawn(follow(Arc::downgrade(&authentication), file.clone()));
+            seams::spawn(follow(Arc::downgrade(&authentication), file.clone(), seams.blocking));
         }
         Ok(authentication)
     }
@@ -265,11 +265,11 @@ impl Authentication {
 
 /// Loads the credentials file again whenever it was changed, until the master is gone. A file that cannot be used changes
 /// nothing.
-async fn follow(authentication: Weak<Authentication>, file: PathBuf) {
-    let mut seen = modified(&file).await;
+async fn follow(authentication: Weak<Authentication>, file: PathBuf, blocking: Blocking) {
+    let mut seen = modified(&file, blocking).await;
     loop {
         tokio::time::sleep(RELOAD_INTERVAL).await;
-        let present = modified(&file).await;
+        let present = modified(&file, blocking).await;
         let Some(authentication) = authentication.upgrade() else {
             return;
         };
@@ -285,10 +285,10 @@ async fn follow(authentication: Weak<Authentication>, file: PathBuf) {
     }
 }
 
-async fn modified(file: &Path) -> Option<SystemTime> {
+async fn modified(file: &Path, blocking: Blocking) -> Option<SystemTime> {
     let path = file.to_str().and_then(|text| text.strip_prefix("file://"));
-    let metadata = tokio::fs::metadata(path.map_or(file, Path::new)).await;
-    metadata.ok()?.modified().ok()
+    let path = path.map_or(file, Path::new).to_owned();
+    blocking.run(move || path.metadata()?.modified()).await.ok()?.ok()
 }
 
 #[cfg(test)]
