@@ -3,7 +3,7 @@
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use arc_swap::ArcSwap;
 use openssl::ssl::{Ssl, SslRef, SslVerifyMode};
@@ -20,6 +20,8 @@ use crate::{CertificateStatus, Error, Settings};
 
 /// Between two looks at the files. Looking works for every way to replace them: in place, by renaming, by a symbolic link.
 const INTERVAL: Duration = Duration::from_secs(1);
+/// Between two verifications of unchanged certificates, which only the passing of time can affect.
+const INSPECTION_INTERVAL: Duration = Duration::from_secs(10);
 
 static REQUESTS: AtomicU64 = AtomicU64::new(0);
 
@@ -172,7 +174,7 @@ impl Current {
 
 fn watch(current: &Weak<Current>, loaded: u64) {
     let mut loaded = Some(loaded);
-    let mut said = Vec::new();
+    let (mut said, mut inspected_at) = (Vec::new(), None::<Instant>);
     loop {
         std::thread::sleep(INTERVAL);
         let Some(current) = current.upgrade() else { return };
@@ -180,11 +182,15 @@ fn watch(current: &Weak<Current>, loaded: u64) {
         let found = fingerprint(&current.settings);
         let mut rejected = None;
         if loaded != Some(found) {
+            inspected_at = None;
             rejected = current.reload().err();
             // Rejected files are retried: their certificate may not be valid yet.
             loaded = rejected.is_none().then_some(found);
         }
-        current.inspect(rejected.map(|reason| format!("the previous certificates stay in use: {reason}")));
+        if inspected_at.is_none_or(|at| at.elapsed() >= INSPECTION_INTERVAL) {
+            current.inspect(rejected.map(|reason| format!("the previous certificates stay in use: {reason}")));
+            inspected_at = Some(Instant::now());
+        }
         current.check_peers();
         let warnings = current.warnings();
         for warning in warnings.iter().filter(|warning| !said.contains(*warning)) {
