@@ -287,17 +287,11 @@ impl Refresh {
             .context("cannot sign the nodes' certificates")??;
         self.findings.displaced = signed.displaced;
         self.findings.nodes.waits.extend(signed.waits);
-        if !self.findings.is_withdrawn {
-            let (is_enabled, all) = (spec.has_addon(Spec::LOAD_BALANCER), &self.findings.nodes.entrances);
-            let balance = addons::balance(&client, if is_enabled { all } else { &[] });
-            let outcome = timeout(APPLY_TIMEOUT, balance)
-                .await
-                .context("cannot serve the load balancers");
-            self.findings.is_withdrawn = !is_enabled && matches!(outcome, Ok(Ok(true)));
-            applied = applied.and(outcome.flatten().map(drop));
-        }
+        // A webhook that rejects a user's Service must not hold up a rotation.
+        let balanced = self.balance(&client).await;
         let protected = timeout(APPLY_TIMEOUT, addons::protect_hosts(&client, &self.other_hosts())).await;
-        applied.and(protected.context("cannot protect the other hosts").flatten())?;
+        applied?;
+        let Record { spec, state, .. } = &self.record;
         // An Ingress works without it, so no operation waits for a download.
         let mut gateway = Ok(());
         if spec.has_addon(Spec::INGRESS) && !self.findings.has_gateway_api {
@@ -328,7 +322,26 @@ impl Refresh {
             APPLY_TIMEOUT,
             addons::label_members(&client, &self.findings.nodes.mislabeled),
         )
-        .await?
+        .await??;
+        balanced.and(protected.context("cannot protect the other hosts").flatten())
+    }
+
+    async fn balance(&mut self, client: &Client) -> Result<()> {
+        if self.findings.is_withdrawn {
+            return Ok(());
+        }
+        let (is_enabled, all) = (
+            self.record.spec.has_addon(Spec::LOAD_BALANCER),
+            &self.findings.nodes.entrances,
+        );
+        let is_settled = timeout(
+            APPLY_TIMEOUT,
+            addons::balance(client, if is_enabled { all } else { &[] }),
+        )
+        .await
+        .context("cannot serve the load balancers")??;
+        self.findings.is_withdrawn = !is_enabled && is_settled;
+        Ok(())
     }
 
     /// The addresses of the managers, which run beside the masters, and of the agents that are not nodes.
