@@ -49,6 +49,9 @@ pub(super) fn publish(fleet: &Fleet, api: &Api) -> Result<()> {
     gets(second, 8000, "web-")?;
     has_addresses(api, "other", &[])?;
 
+    // An aggregated API server would watch the parameters' kind, and never become ready if it may not.
+    let policies = kubectl(api, "get validatingadmissionpolicies -o yaml")?;
+    ensure!(!policies.contains("paramKind"), "{policies}");
     // The kubelet listens on the first port, and the agent offers the second.
     for port in [10250, 31500] {
         let conflict = format!("port {port} is taken on the node");

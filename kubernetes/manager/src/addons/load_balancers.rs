@@ -7,13 +7,12 @@ mod tests;
 use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::{Context, Result};
-use k8s_openapi::api::core::v1::{ConfigMap, Event, Service};
+use k8s_openapi::api::core::v1::{Event, Service};
 use k8s_openapi::api::discovery::v1::{Endpoint, EndpointSlice};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use k8s_openapi::jiff::Timestamp;
 use kube::api::{Api, Patch, PatchParams, PostParams};
 use kube::{Client, Resource, ResourceExt};
-use kubernetes_api::NodesConfig;
 use serde_json::json;
 
 use super::concise;
@@ -34,7 +33,7 @@ const CONFLICTS_MAX: usize = 3;
 pub(crate) struct Entrance {
     pub(super) name: String,
     pub(super) address: String,
-    /// See [`NodesConfig::TAKEN_PORTS`].
+    /// See [`kubernetes_api::NodesConfig::TAKEN_PORTS`].
     pub(super) taken: String,
     pub(super) is_ready: bool,
     /// It has the label that excludes it from load balancers.
@@ -304,22 +303,4 @@ pub(crate) async fn balance(client: &Client, entrances: &[Entrance]) -> Result<b
         is_settled = kept.with_context(|| failure(copy)).and(is_settled);
     }
     is_settled
-}
-
-/// Tells the admission policy `mesoraft-other-hosts` the addresses of the cluster's hosts that are not nodes.
-pub(crate) async fn protect_hosts(client: &Client, addresses: &BTreeSet<String>) -> Result<()> {
-    let (name, data) = ("mesoraft-other-hosts", addresses.iter().map(|it| (it, "")));
-    let patch = Patch::Apply(json!({
-        "apiVersion": "v1",
-        "kind": "ConfigMap",
-        "metadata": {"name": name},
-        "data": BTreeMap::from_iter(data),
-    }));
-    let api = Api::<ConfigMap>::namespaced(client.clone(), NodesConfig::NAMESPACE);
-    let stored = api.get_opt(name).await.map_err(concise)?.and_then(|it| it.data);
-    if !stored.unwrap_or_default().keys().eq(addresses) {
-        let options = PatchParams::apply(FIELD_MANAGER).force();
-        api.patch(name, &options, &patch).await.map_err(concise)?;
-    }
-    Ok(())
 }

@@ -6,6 +6,7 @@ mod lost_volumes;
 mod member_labels;
 mod objects;
 mod observe;
+pub(crate) mod taken_ports;
 mod unserved;
 
 use std::net::SocketAddr;
@@ -15,7 +16,7 @@ use kube::Client;
 use kubernetes_api::{NodeRelease, NodesConfig, Spec};
 use serde_json::{Value, json};
 
-pub(crate) use self::load_balancers::{balance, protect_hosts};
+pub(crate) use self::load_balancers::balance;
 pub(crate) use self::member_labels::label_members;
 pub(crate) use self::objects::Object;
 pub(crate) use self::observe::{Nodes, observe};
@@ -98,7 +99,6 @@ pub(crate) fn concise(error: kube::Error) -> anyhow::Error {
 fn objects(spec: &Spec, verifies_kubelets: bool, are_wanted: bool) -> Result<Vec<Value>> {
     let mut manifests = vec![
         (true, include_str!("nodes.yaml")),
-        (true, include_str!("taken-ports.yaml")),
         (true, include_str!("../../../../docs/kubernetes/nodes-rbac.yaml")),
     ];
     manifests.extend(spec.pod_network.then_some((true, include_str!("flannel.yaml"))));

@@ -74,6 +74,8 @@ pub(super) struct Findings {
     unserved_at: Option<Instant>,
     has_addons: bool,
     has_gateway_api: bool,
+    /// The objects of [`addons::taken_ports`] that were last applied.
+    port_policy: Arc<[Value]>,
     /// The add-on for load balancers is disabled, and no Service has its addresses.
     is_withdrawn: bool,
     /// That of the record whose token and lockout are in force.
@@ -200,6 +202,7 @@ impl Workloads {
                     nodes: Nodes::default(),
                     displaced: BTreeMap::new(),
                     unserved: self.findings.unserved.clone(),
+                    port_policy: Arc::clone(&self.findings.port_policy),
                     ..self.findings
                 },
             };
@@ -288,8 +291,8 @@ impl Refresh {
         self.findings.displaced = signed.displaced;
         self.findings.nodes.waits.extend(signed.waits);
         // A webhook that rejects a user's Service must not hold up a rotation.
+        let protected = self.protect_ports(&client).await;
         let balanced = self.balance(&client).await;
-        let protected = timeout(APPLY_TIMEOUT, addons::protect_hosts(&client, &self.other_hosts())).await;
         applied?;
         let Record { spec, state, .. } = &self.record;
         // An Ingress works without it, so no operation waits for a download.
@@ -323,7 +326,18 @@ impl Refresh {
             addons::label_members(&client, &self.findings.nodes.mislabeled),
         )
         .await??;
-        balanced.and(protected.context("cannot protect the other hosts").flatten())
+        protected.and(balanced)
+    }
+
+    async fn protect_ports(&mut self, client: &Client) -> Result<()> {
+        let objects = addons::taken_ports::objects(&self.findings.nodes.entrances, &self.other_hosts())?;
+        if *self.findings.port_policy != objects {
+            timeout(APPLY_TIMEOUT, addons::apply_all(client, &objects))
+                .await
+                .context("cannot protect the hosts' ports")??;
+            self.findings.port_policy = objects.into();
+        }
+        Ok(())
     }
 
     async fn balance(&mut self, client: &Client) -> Result<()> {
