@@ -104,7 +104,8 @@ fn go(program: &Path, package: &str) -> Result<PathBuf> {
 /// Runs the specifications, or those that regular expressions select; the page is written anew if all were run.
 pub(crate) fn conformance(arguments: &[String]) -> Result<bool> {
     let kube = build_for_specifications()?;
-    go(&kube.with_file_name("etcd"), "go.etcd.io/etcd/server/v3")?;
+    build_addons()?;
+    build_mirror()?;
     go(&kube.with_file_name("sample-apiserver"), "k8s.io/sample-apiserver")?;
     // With a test among the targets, dependencies have the features that `cargo xtask test` has compiled them with.
     let targets = [

@@ -1,17 +1,17 @@
-//! The specifications on kubelets. None is left out.
+//! The specifications on a managed cluster with its default add-ons. None is left out.
 
 use std::path::Path;
 use std::{fs, thread};
 
 use anyhow::{Result, anyhow, ensure};
 use cluster_tests::kube::conformance::{Results, Selection, images};
-use cluster_tests::kube::fleet::Fleet;
+use cluster_tests::kube::managed::Fleet;
 
 /// Those that need a cluster to themselves get a second one, so that they need not wait for the others.
 const CLUSTERS: [(&str, usize); 2] = [("Conformance && !Serial", 16), ("Conformance && Serial", 1)];
 /// A complete run fails below this.
 const PERCENT_MIN: usize = 98;
-const ABOUT: &str = "These results are for stock kubelets. See the [test setup and images](nodes.md#conformance).";
+const ABOUT: &str = "These results are for a managed cluster with its default add-ons. See the\n[test setup and images](nodes.md#conformance).";
 
 /// Why some cannot pass here, by parts of their names. Of other failures the page quotes the message.
 const REASONS: &[(&str, &str)] = &[
@@ -27,7 +27,8 @@ const REASONS: &[(&str, &str)] = &[
 
 pub(crate) fn run(page: &Path, results: &Path, patterns: &[&str]) -> Result<()> {
     let on_a_cluster = |(labels, at_once)| {
-        let fleet = Fleet::start(3)?;
+        let fleet = Fleet::start(1, 3)?;
+        let api = fleet.create("conformance", "--members=1")?;
         images::push_common()?;
         images::push_rare()?;
         Selection {
@@ -36,7 +37,7 @@ pub(crate) fn run(page: &Path, results: &Path, patterns: &[&str]) -> Result<()> 
             left_out: &[],
             at_once,
         }
-        .run(&fleet.api.kubeconfig(), results)?;
+        .run(&api.kubeconfig(), results)?;
         fleet.passed()
     };
     let ends = thread::scope(|scope| {
