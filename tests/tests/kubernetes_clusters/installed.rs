@@ -340,3 +340,37 @@ fn soak_upgraded_managers_lock_out_a_machine_that_the_previous_release_has_revok
     ensure!(uids(&eventually("the pods run", || api.wait_for_ready("steady", 2))?) == uids(&pods));
     servers.passed()
 }
+
+#[test]
+#[ignore = "long: cargo xtask soak; needs root, containerd and Kubernetes"]
+fn soak_a_kubeconfig_with_the_masters_name_outlasts_any_server() -> Result<()> {
+    let mut servers = Servers::start()?;
+    let hosts = [1, 2, 3].map(|it| format!("echo {} masters.test >>/etc/hosts\n", Servers::ip(it)));
+    for number in 1..=4 {
+        servers.add(number)?;
+        servers.run(number, &(hosts.concat() + "echo multi on >/etc/host.conf"))?;
+    }
+    servers.run(1, "mesoraft init --kubernetes --agent=false --names=masters.test")?;
+    for number in [2, 3] {
+        let token = servers.run(1, "mesoraft tokens create master 2>/dev/null")?;
+        servers.run(number, &format!("mesoraft join --kubernetes --agent=false {token}"))?;
+    }
+    join(&servers, 4, "--kubernetes")?;
+    servers.create_without_connecting(1, "prod", "--members=1")?;
+    let said = servers.run(1, "mesoraft kubernetes kubeconfig prod >named.kubeconfig")?;
+    ensure!(said.is_empty(), "{said}");
+
+    let kubectl = kubectl_program()?;
+    let list = format!("{} --kubeconfig=named.kubeconfig get nodes", kubectl.display());
+    for number in 1..=3 {
+        servers.power_off(number)?;
+        let nodes = servers.run(4, &list)?;
+        ensure!(nodes.contains(&Servers::ip(4)), "without server {number}: {nodes}");
+        servers.power_on(number)?;
+        eventually("the server is back", || {
+            servers.run(4, &format!("{list} --server=https://{}:16443", Servers::ip(number)))?;
+            servers.run(number, "mesoraft status")
+        })?;
+    }
+    servers.passed()
+}

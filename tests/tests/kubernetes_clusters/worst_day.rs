@@ -13,6 +13,7 @@ use cluster_tests::node::Node;
 use serde_json::json;
 
 use crate::kubernetes_clusters::failures::services;
+use crate::kubernetes_clusters::ingress;
 use crate::kubernetes_clusters::loaded::{Loaded, operate};
 use crate::kubernetes_nodes::deployment;
 
@@ -108,7 +109,8 @@ fn soak_a_cluster_of_the_previous_release_is_taken_over_without_a_restart_of_its
     eventually("the pod runs", || api.wait_for_ready("web", 1))?;
     fleet.mesoraft(SAVE_MASTERS)?;
 
-    let processes = |fleet: &Fleet| ["kubelet", "httpd"].map(|name| fleet.machines[0].processes(name));
+    // The kubelet restarts once, for its signed certificate.
+    let processes = |fleet: &Fleet| fleet.machines[0].processes("httpd");
     let before = processes(&fleet);
     fleet.install_managers(&binary()?)?;
     eventually("the member has a copy", || {
@@ -124,10 +126,18 @@ fn soak_a_cluster_of_the_previous_release_is_taken_over_without_a_restart_of_its
         Ok(())
     })?;
     operate(&fleet, "rotate prod --keys=secrets")?;
-    ensure!(
-        processes(&fleet) == before && before.iter().all(|it| !it.is_empty()),
-        "{before:?}"
-    );
+    ensure!(processes(&fleet) == before && !before.is_empty(), "{before:?}");
+
+    // The upgrade has opened no port.
+    let services = api.kubectl(&["get", "services", "-A"])?;
+    ensure!(!services.contains("LoadBalancer"), "{services}");
+    operate(&fleet, "update prod --enable_addons=load-balancer,ingress")?;
+    eventually("the Gateway API is there", || {
+        api.kubectl(&["get", "gatewayclass", "traefik"])
+    })?;
+    ingress::deploy(&fleet, &api)?;
+    ingress::serves(&fleet, &api)?;
+    eventually_says("room for system pods", || fleet.mesoraft("api /tasks"))?;
 
     lose_masters_and_power(&mut fleet)?;
     eventually_says("secret/kept", || api.kubectl(&["get", "secrets", "-o", "name"]))?;

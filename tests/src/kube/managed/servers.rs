@@ -116,6 +116,12 @@ impl Servers {
 
     /// Creates a cluster from a master's server, without the add-ons and with the flags that a shared kernel and disk need.
     pub fn create(&self, master: usize, name: &str, flags: &str) -> Result<Api> {
+        self.create_without_connecting(master, name, flags)?;
+        self.connect(master, name)
+    }
+
+    /// The same for a cluster whose name only the servers can resolve.
+    pub fn create_without_connecting(&self, master: usize, name: &str, flags: &str) -> Result<()> {
         // The previous release does not know this one.
         let ingress = if self.package == binary()? { ",ingress" } else { "" };
         let script = format!(
@@ -124,8 +130,7 @@ impl Servers {
              --flag=kube-proxy=--conntrack-max-per-core=0 {flags}",
             OLDER_VERSIONS[1]
         );
-        self.run(master, &script)?;
-        self.connect(master, name)
+        self.run(master, &script).map(drop)
     }
 
     /// Fetches a cluster's kubeconfig, and uses its current context.
