@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use anyhow::Result;
 use client::{Encoding, MasterList, Operator};
-use enrollment::{Admission, Call, Denial, Join, JoinToken, Pems, Role, Trust};
+use enrollment::{Admission, Call, Claim, Denial, Join, JoinToken, Pems, Role, Trust};
 use futures_util::future::BoxFuture;
 use seams::{BoxStream, Listener, Network, Seams};
 use tokio::net::TcpSocket;
@@ -52,6 +52,11 @@ pub async fn join(token: JoinToken, seams: Seams, address: Ipv4Addr, request: St
     masters.enrollment::<Trust>(&Call::Trust).await??;
     (join.secret, join.address) = (token.secret, Some(address));
     join.requests = vec![(Role::Agent, Pems::new(request, String::new()))];
+    join.claims = vec![Claim {
+        role: Role::Agent,
+        seed: format!("{:032x}", rand::random::<u128>()),
+        ..Claim::default()
+    }];
     loop {
         match masters.enrollment::<Admission>(&Call::Join(join.clone())).await? {
             Err(Denial::RateLimited) => {
