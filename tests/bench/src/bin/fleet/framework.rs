@@ -8,7 +8,7 @@ use anyhow::{Context, Result};
 use bench::fleet::resources;
 use client::{MasterList, Notice, Notices, Scheduler, SchedulerConfig};
 use command_framework::durable_framework;
-use proto::v1::{AgentId, CommandInfo, Filters, Offer, TaskInfo, TaskState, TaskStatus};
+use proto::v1::{AgentId, CommandInfo, Filters, Label, Labels, Offer, TaskInfo, TaskState, TaskStatus};
 use tokio::task::JoinSet;
 
 use crate::until;
@@ -24,6 +24,7 @@ pub(crate) struct Seen {
     pub(crate) subscriptions: u64,
     /// Cleared when this agent is offered.
     pub(crate) awaited: Option<AgentId>,
+    is_suppressed: bool,
     launched: u64,
     last: Option<TaskStatus>,
     disconnections: u64,
@@ -43,6 +44,7 @@ pub(crate) struct Framework {
     pub(crate) scheduler: Scheduler,
     pub(crate) board: Board,
     role: String,
+    has_labels: bool,
     _events: JoinSet<()>,
 }
 
@@ -67,7 +69,7 @@ async fn follow(scheduler: Scheduler, mut notices: Notices, board: Board, kept: 
             for offer in event.offers.into_iter().flat_map(|it| it.offers) {
                 seen.offered += 1;
                 seen.awaited.take_if(|it| *it == offer.agent_id);
-                match seen.offers.len() < kept {
+                match seen.offers.len() < kept && !seen.is_suppressed {
                     true => seen.offers.push_back(offer),
                     false => declined.push(offer.id),
                 }
@@ -102,7 +104,27 @@ impl Framework {
             scheduler,
             board,
             role: role.to_owned(),
+            has_labels: false,
         })
+    }
+
+    /// Its tasks get names and labels, as Marathon's have.
+    pub(crate) fn with_labels(self) -> Framework {
+        Framework {
+            has_labels: true,
+            ..self
+        }
+    }
+
+    /// Returns the offers that it keeps, and asks for no more.
+    pub(crate) async fn suppress(&self) -> Result<()> {
+        let outcome = self.scheduler.suppress(Vec::new()).await;
+        anyhow::ensure!(outcome.is_accepted(), "{outcome}");
+        self.board.lock().is_suppressed = true;
+        let offers = Vec::from_iter(self.board.lock().offers.drain(..).map(|it| it.id));
+        let outcome = self.scheduler.decline(offers, None).await;
+        anyhow::ensure!(outcome.is_accepted(), "{outcome}");
+        Ok(())
     }
 
     /// On one offer. Returns the last task, if the call is accepted.
@@ -120,8 +142,17 @@ impl Framework {
         let tasks = Vec::from_iter((0..count).map(|_| {
             let mut seen = self.board.lock();
             seen.launched += 1;
+            let app = format!("app-{}", seen.launched / 40);
+            let label = |key: &str| Label {
+                key: key.to_owned(),
+                value: Some(format!("{app}.{key}.example")),
+            };
             TaskInfo {
-                task_id: seen.launched.to_string().into(),
+                labels: self.has_labels.then(|| Labels {
+                    labels: ["owner", "vhost", "version", "cost-center"].map(label).into(),
+                }),
+                name: if self.has_labels { app.clone() } else { String::new() },
+                task_id: format!("{}.{}", self.role.replace('/', "_"), seen.launched).into(),
                 agent_id: offer.agent_id.clone(),
                 resources: resources.clone(),
                 command: Some(CommandInfo {

@@ -7,6 +7,7 @@ mod failover;
 mod framework;
 mod overload;
 mod port;
+mod reads;
 mod real;
 mod system;
 mod work;
@@ -29,6 +30,7 @@ enum Part {
     Overload,
     Failover,
     Allocation,
+    Reads,
 }
 
 /// A secured cluster beside Apache's master, and under overload; needs root
@@ -42,8 +44,8 @@ struct Arguments {
     #[arg(long)]
     hollow: bool,
     /// Give it hollow agents that return to a new leader as Apache's do: uncalled, within a second, and with full reports
-    #[arg(long = "like_apache")]
-    like_apache: bool,
+    #[arg(long)]
+    apache: bool,
     /// Failovers in each cluster
     #[arg(long, default_value_t = 10)]
     failovers: usize,
@@ -56,7 +58,7 @@ struct Arguments {
     /// The masters to measure
     #[arg(long, value_delimiter = ',', default_value = "apache,single,secured")]
     systems: Vec<Kind>,
-    /// The parts to run; overload and failover need the secured cluster
+    /// The parts to run; overload, failover and reads need the secured cluster
     #[arg(long, value_delimiter = ',', default_value = "launches,overload,failover,allocation")]
     only: Vec<Part>,
     /// The kinds of overload
@@ -129,6 +131,9 @@ async fn main() -> Result<()> {
                 overload::run(&system, &resident, &arguments.loads, length).await?;
             }
             work::tear_down(&system, resident.schedulers()).await?;
+        }
+        if *kind == Kind::Secured && has(Part::Reads) {
+            reads::run(&system).await?;
         }
         if has(Part::Allocation) {
             // Last, because removing a framework takes a message to every agent.

@@ -168,8 +168,8 @@ impl System {
         let admin = masters(&site, kind, "admin")?;
         let plan = Plan {
             masters: addresses(&site, kind),
-            is_hollow: arguments.hollow || arguments.like_apache || kind != Kind::Secured,
-            is_like_apache: arguments.like_apache,
+            is_hollow: arguments.hollow || arguments.apache || kind != Kind::Secured,
+            is_like_apache: arguments.apache,
             operator: identity(&site, kind, "admin"),
             agents: match kind {
                 Kind::Secured => enroll(&site, agents).await?,
