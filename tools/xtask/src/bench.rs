@@ -50,6 +50,16 @@ const BENCHES: &[Bench] = &[
         quick: &["--trials=3"],
     },
     Bench {
+        name: "nomad",
+        package: "bench",
+        program: "bench-nomad",
+        what: "task starts, a failover and the memory for each task, beside Nomad",
+        needs: packages::NETWORK,
+        prepare: clients::install_nomad,
+        without: None,
+        quick: &["--trials=1", "--tasks=10"],
+    },
+    Bench {
         name: "idle",
         package: "bench",
         program: "bench-idle",

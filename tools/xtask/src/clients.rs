@@ -180,3 +180,12 @@ fn point_at(link: &Path, destination: &Path) -> Result<()> {
     }
     std::os::unix::fs::symlink(destination, link).with_context(|| format!("cannot create {}", link.display()))
 }
+
+/// Installs the peer of `bench nomad`.
+pub(crate) fn install_nomad() -> Result<()> {
+    let prefix = shell::target().join("clients/conda-nomad");
+    if !prefix.join("bin/nomad").exists() {
+        shell::must(shell::conda_forge("nomad=1.11.3").arg(prefix))?;
+    }
+    Ok(())
+}
